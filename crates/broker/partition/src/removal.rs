@@ -122,7 +122,7 @@ impl Partitions {
         renamed: &mut UnsyncedRenames,
     ) -> Result<(), LogError> {
         let path = self.rename(tp, dir, "stray", renamed)?;
-        tracing::warn!(partition = %tp, folder = %path.display(), reason, "renamed a stray partition directory");
+        tracing::warn!(partition = %tp, dir = %path.display(), reason, "renamed a stray partition directory");
         Ok(())
     }
 

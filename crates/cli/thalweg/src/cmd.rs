@@ -57,7 +57,7 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Man(command) => shell::write_man_pages(&command),
         Command::Bench(command) => client_command(command.connection().verbose, bench::run(command)),
         Command::Doctor(command) => client_command(command.connection.verbose, doctor::run(command)),
-        Command::Takeover(command) => client_command(command.connection.verbose, migration::run(command)),
+        Command::Migrate(command) => client_command(command.connection.verbose, migration::run(command)),
         Command::Cluster(command) => client_command(command.connection().verbose, cluster::run(command)),
     }
 }

@@ -369,6 +369,8 @@ pub const ROWS: &[Row] = &[
     Row { name: "thalweg.metrics.listen", config_type: ConfigType::String, default: Some(""), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the maximum number of topic and group series in /metrics.
     Row { name: "thalweg.metrics.series.max", config_type: ConfigType::Int, default: Some("20000"), valid_values: "[0,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: how long a deleted topic can be restored. 0 disables this.
+    Row { name: "thalweg.remote.log.deleted.topic.retention.ms", config_type: ConfigType::Long, default: Some("86400000"), valid_values: "[0,...]", update: Update::ClusterWide, support: ConfigSupport::Implemented },
     Row { name: "thalweg.rest.proxy.listen", config_type: ConfigType::String, default: Some(""), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     Row { name: "thalweg.schema.registry.listen", config_type: ConfigType::String, default: Some(""), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     Row { name: "thalweg.services.max.connections.per.ip", config_type: ConfigType::Int, default: Some("256"), valid_values: "[1,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
@@ -381,8 +383,6 @@ pub const ROWS: &[Row] = &[
     Row { name: "thalweg.ssl.kernel.enable", config_type: ConfigType::Boolean, default: Some("false"), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the number of event loops. 0 means one per core.
     Row { name: "thalweg.threads", config_type: ConfigType::Int, default: Some("0"), valid_values: "[0,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
-    // Thalweg-specific: how long a deleted topic can be restored. 0 disables this.
-    Row { name: "thalweg.remote.log.deleted.topic.retention.ms", config_type: ConfigType::Long, default: Some("86400000"), valid_values: "[0,...]", update: Update::ClusterWide, support: ConfigSupport::Implemented },
     Row { name: "transaction.abort.timed.out.transaction.cleanup.interval.ms", config_type: ConfigType::Int, default: Some("10000"), valid_values: "[1,...]", update: Update::ReadOnly, support: ConfigSupport::Unimplemented },
     Row { name: "transaction.max.timeout.ms", config_type: ConfigType::Int, default: Some("900000"), valid_values: "[1,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     Row { name: "transaction.partition.verification.enable", config_type: ConfigType::Boolean, default: Some("true"), valid_values: "", update: Update::ClusterWide, support: ConfigSupport::Implemented },

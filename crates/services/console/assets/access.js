@@ -73,7 +73,7 @@ export function access(page) {
     h("label", null, "Resource name", h("input", { name: "name", placeholder: "rides" })),
     h("button.primary", null, "Check"));
   const checkResult = () => state.result && h("p", { role: "status", class: state.result.is_allowed ? "success" : "bad" },
-    `${state.result.principal} ${state.result.is_allowed ? "is allowed to" : "is not allowed to"} ${state.result.operation} ${state.result.resource}: ${state.result.because}.`,
+    `${state.result.principal} ${state.result.is_allowed ? "is allowed to" : "is not allowed to"} ${state.result.operation} ${state.result.resource}: ${state.result.reason}.`,
     !state.result.knows_super_users && " This broker does not expose super.users; super users are allowed all operations.");
   const filterAcls = (event) => {
     state.text = event.target.value.toLowerCase();

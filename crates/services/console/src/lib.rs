@@ -200,7 +200,7 @@ impl Service {
                 *self.reader.borrow_mut() = Reader::new(state);
             }
             // Records are then shown as raw bytes.
-            Err(failure) => tracing::warn!(why = failure.message(), "failed to load record schemas"),
+            Err(failure) => tracing::warn!(reason = failure.message(), "failed to load record schemas"),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Rolling migration in a mixed cluster: Apache Kafka nodes are replaced by Thalweg and back, one at a time, while
 //! clients of every kind keep running (`java/Bystanders.java`).
 //!
-//! Each node keeps its ID, ports and log directory, and all nodes are also controllers. `thalweg takeover` names the
+//! Each node keeps its ID, ports and log directory, and all nodes are also controllers. `thalweg migrate` names the
 //! next node. A Kafka broker takes ten CPU seconds to start, so by default only one of three nodes is switched to Kafka
-//! and back. With `THALWEG_TAKEOVER_KILLS`, all nodes start as Kafka. They are restarted once for a baseline of the
+//! and back. With `THALWEG_MIGRATION_KILLS`, all nodes start as Kafka. They are restarted once for a baseline of the
 //! pauses, then migrated and rolled back, and finally that many are killed and restarted as the other implementation.
 
 use super::commands::{Cli, binary};
@@ -72,7 +72,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         self.nodes[id - 1].take().ok_or_else(|| TestError::Failed(format!("node {id} does not run")))
     }
 
-    /// Follows the instructions of `thalweg takeover` for `count` nodes.
+    /// Follows the instructions of `thalweg migrate` for `count` nodes.
     fn follow_migration_steps(
         &mut self,
         cli: &Cli,
@@ -80,8 +80,8 @@ impl<'s, 'r> Cluster<'s, 'r> {
         kind: BrokerKind,
         count: usize,
     ) -> Result<(), TestError> {
-        let log = self.ctx.path("takeover.log");
-        let leading = ChildProcess::start(&mut cli.command(&[&["takeover"], words].concat()), &log)?;
+        let log = self.ctx.path("migrate.log");
+        let leading = ChildProcess::start(&mut cli.command(&[&["migrate"], words].concat()), &log)?;
         let mut done = BTreeSet::new();
         for _ in 0..count {
             let next = |line: &str| {
@@ -134,7 +134,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
 
 /// No record is lost or duplicated, and no group starts over.
 pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let kills = std::env::var("THALWEG_TAKEOVER_KILLS").ok().and_then(|kills| kills.parse::<usize>().ok());
+    let kills = std::env::var("THALWEG_MIGRATION_KILLS").ok().and_then(|kills| kills.parse::<usize>().ok());
     let first = if kills.is_some() { [BrokerKind::Kafka; 3] } else { [BrokerKind::Thalweg; 3] };
     let exe = binary(context)?;
     let mut cluster = Cluster::start(context, &first)?;

@@ -105,7 +105,7 @@ impl Dirs {
             match partition {
                 PartitionDir::Live(_) if name == METADATA_DIR => {}
                 PartitionDir::Live(tp) if !is_canonical(name, tp) => {
-                    tracing::warn!(folder = name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
+                    tracing::warn!(name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
                 }
                 PartitionDir::Live(tp) => {
                     let (log_start, compacted_to) =
@@ -135,12 +135,12 @@ impl Dirs {
                     });
                 }
                 PartitionDir::Stray(tp) => {
-                    tracing::warn!(partition = %tp, folder = name, "a folder that is not in use is left alone");
+                    tracing::warn!(partition = %tp, name, "a folder that is not in use is left alone");
                 }
             }
         }
         for name in &state.unknown {
-            tracing::warn!(folder = name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
+            tracing::warn!(name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
         }
         // A crash may have occurred between a topic's deletion and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();

@@ -60,7 +60,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Cluster(crate::cmd::cluster::Cluster),
     /// Migrate a running Apache Kafka cluster node by node, or roll back
-    Takeover(crate::cmd::migration::MigrationArgs),
+    Migrate(crate::cmd::migration::MigrationArgs),
     /// Create certificates for a cluster's nodes and users
     #[command(subcommand)]
     Security(crate::cmd::security::Security),

@@ -1,4 +1,4 @@
-//! `thalweg takeover`: migrates a running cluster node by node, from Apache Kafka to Thalweg or back, while clients
+//! `thalweg migrate`: migrates a running cluster node by node, from Apache Kafka to Thalweg or back, while clients
 //! keep running.
 //!
 //! Each node keeps its ID, configuration and log directories, so it replicates only what it missed. The operator stops
@@ -21,7 +21,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
-#[command(after_help = examples!("thalweg takeover --check", "thalweg takeover"))]
+#[command(after_help = examples!("thalweg migrate --check", "thalweg migrate"))]
 pub(crate) struct MigrationArgs {
     /// Only run the preflight checks
     #[arg(long)]
@@ -50,7 +50,7 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
         return match format {
             Format::Json => output::json(&json!({"obstacles": []})),
             Format::Text => output::print_line(format_args!(
-                "all preflight checks passed; run `thalweg takeover` to start the migration"
+                "all preflight checks passed; run `thalweg migrate` to start the migration"
             )),
         };
     }
