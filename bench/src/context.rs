@@ -32,9 +32,9 @@ pub const CEILING: &str = "ceiling";
 pub const THALWEG: &str = "thalweg";
 /// Thalweg with `log.durability=pagecache`.
 pub const THALWEG_PAGECACHE: &str = "thalweg pagecache";
-/// The `--beside` build with default settings.
+/// The `--compare-with` build with default settings.
 pub const OTHER_BUILD: &str = "other build";
-/// The `--beside` build with `log.durability=pagecache`.
+/// The `--compare-with` build with `log.durability=pagecache`.
 pub const OTHER_BUILD_PAGECACHE: &str = "other build pagecache";
 /// Apache Kafka 4.4.0.
 pub const KAFKA: &str = "kafka";

@@ -14,15 +14,15 @@ const CLUSTER: &str = "cluster";
 
 /// The usage text.
 pub const USAGE: &str =
-    "usage: cargo xtask bench [--against kafka] [--beside PROGRAM] [--rounds N] [--seconds S] [--out DIR] [--cluster]
-                         [--awake] [WORKLOAD..]
+    "usage: cargo xtask bench [--against kafka] [--compare-with PROGRAM] [--rounds N] [--seconds S] [--out DIR] [--cluster]
+                         [--no-cpu-idle] [WORKLOAD..]
        cargo xtask bench --list | --gate [--record] | --page DIR
 
   WORKLOAD          workloads, or how names of cases begin (--list shows both); none: all of one node
   --cluster         all cases of three nodes; the same as the workload `cluster`
   --against kafka   Apache Kafka takes its turns too
-  --beside PROGRAM  another build of Thalweg takes its turns too
-  --awake           idle cores poll instead of sleeping, for all contestants (needs root)
+  --compare-with PROGRAM  another build of Thalweg takes its turns too
+  --no-cpu-idle           idle cores poll instead of sleeping, for all contestants (needs root)
   --rounds N        rounds beside the warm-up [5]
   --seconds S       length of a round [0.8]
   --out DIR         where results.json, the page and its plots go [target/bench]
@@ -106,12 +106,12 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
         };
         match word.as_str() {
             "--cluster" => options.filters.push(CLUSTER.to_owned()),
-            "--awake" => options.keep_cores_awake = true,
+            "--no-cpu-idle" => options.keep_cores_awake = true,
             "--against" => match value("kafka")?.as_str() {
                 "kafka" => options.include_kafka = true,
                 other => return fail(format!("`{other}` cannot be had as a contestant\n{USAGE}")),
             },
-            "--beside" => options.other_build = Some(PathBuf::from(value("a program")?)),
+            "--compare-with" => options.other_build = Some(PathBuf::from(value("a program")?)),
             "--rounds" => options.rounds = rounds(&value("a number")?)?,
             "--seconds" => options.time = Duration::from_secs_f64(parse_number(&value("a number")?)?),
             "--out" => options.output_dir = PathBuf::from(value("a folder")?),
@@ -154,7 +154,7 @@ mod tests {
     fn arguments_select_workloads_and_case_prefixes() {
         let options = parse_options("--against kafka --rounds 3 --seconds 0.5 rpc durable-depth").expect("well-formed");
         assert!(options.include_kafka && options.rounds == 3 && options.time.as_millis() == 500);
-        assert!(!options.keep_cores_awake && parse_options("--awake rpc").expect("well-formed").keep_cores_awake);
+        assert!(!options.keep_cores_awake && parse_options("--no-cpu-idle rpc").expect("well-formed").keep_cores_awake);
         assert!(options.selects("rpc", "rpc-100") && options.selects("durable", "durable-depth-1"));
         assert!(!options.selects("durable", "durable-16-connections"));
         assert!(!options.selects("groups", "groups"));

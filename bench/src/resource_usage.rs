@@ -46,7 +46,7 @@ pub fn cpu_steal_seconds() -> Result<f64, TestError> {
 /// Keeps idle cores polling until the returned file is closed. A sleeping virtual core must wait for its host when
 /// woken, which takes milliseconds on a busy host.
 pub fn keep_cores_awake() -> Result<File, TestError> {
-    let doing = format!("--awake needs root and {CPU_DMA_LATENCY_PATH}");
+    let doing = format!("--no-cpu-idle needs root and {CPU_DMA_LATENCY_PATH}");
     let mut request = File::options().write(true).open(CPU_DMA_LATENCY_PATH).context(&doing)?;
     request.write_all(&0_i32.to_ne_bytes()).context(&doing)?;
     Ok(request)

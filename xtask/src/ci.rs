@@ -2,7 +2,7 @@
 //! ends with a table of each step's duration.
 
 use crate::steps::Steps;
-use crate::{bench, process, suite};
+use crate::{bench, book, libraries, process, suite};
 use std::path::Path;
 
 /// The version that `deny.toml` is written for.
@@ -17,7 +17,7 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
         steps.print_timings();
         return Err(reason);
     }
-    let checked = suite::run_all(&steps, || code(&steps));
+    let checked = suite::run_all(&steps, || run_code_checks(&steps));
     bench::check_regressions(&steps);
     steps.print_timings();
     checked.and(steps.print_test_summary())
@@ -32,9 +32,11 @@ fn run_static_checks(steps: &Steps<'_>) -> Result<(), String> {
 }
 
 /// Runs the dependency checks and Clippy.
-fn code(steps: &Steps<'_>) -> Result<(), String> {
+fn run_code_checks(steps: &Steps<'_>) -> Result<(), String> {
     run_cargo_deny(steps)?;
-    steps.run_low_priority("clippy", &["cargo", "clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])
+    steps.run_low_priority("clippy", &["cargo", "clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])?;
+    book::build(steps)?;
+    libraries::check(steps)
 }
 
 /// Checks licenses, sources and bans. Skips `advisories`: its database is a git repository, which a machine that only

@@ -1,10 +1,12 @@
 //! Developer tasks, each with its own arguments:
 //! - checks: `tidy`, `test [STAGE]`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
-//! - beside Apache Kafka: `diff`, `run_migration_tests`, `bench [WORKLOAD..]`
+//! - beside Apache Kafka: `diff`, `migration`, `bench [WORKLOAD..]`
 //! - what is made: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `external_tools`
 
 mod bench;
+mod book;
 mod ci;
+mod libraries;
 mod codegen;
 mod external_tools;
 mod fuzz;
@@ -25,12 +27,13 @@ fn main() -> ExitCode {
     let rest: Vec<String> = args.collect();
     let done = match task.as_str() {
         "codegen" => codegen::run(&root(), rest.iter().any(|arg| arg == "--check")),
-        "book" => process::run(&root(), &["cargo", "run", "--quiet", "--package", "book"]),
+        "book" => book::run(&root()),
+"libraries" => libraries::check(&steps::Steps::new(&root())),
         "tidy" => tidy::run(&root(), &rest),
         "test" if repeat::is_requested(&rest) => repeat::run(&root(), &rest),
         "test" => suite::run(&root(), &rest),
         "diff" => suite::diff(&root(), &rest),
-        "takeover" => suite::run_migration_tests(&root()),
+        "migration" => suite::run_migration_tests(&root()),
         "peers" => {
             external_tools::run();
             Ok(())
@@ -42,7 +45,7 @@ fn main() -> ExitCode {
         "sim" => simulate(&rest),
         "ci" => ci::run(&root()),
         other => Err(format!(
-            "`{other}` is not a task: try codegen, book, tidy, test, diff, takeover, crash, peers, sim, bench, fuzz, package or ci"
+            "`{other}` is not a task: try codegen, book, tidy, test, diff, migration, crash, peers, sim, bench, fuzz, package or ci"
         )),
     };
     match done {

@@ -8,6 +8,7 @@
 mod debian;
 mod image;
 mod install_test;
+mod notices;
 
 use crate::process;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,11 @@ const ARCHITECTURES: [(&str, &str); 2] =
 
 /// The executables that every package contains.
 const EXECUTABLES: [&str; 2] = ["thalweg", "thalweg-sql"];
+
+/// The license files that every package contains.
+const LICENSE_FILES: [&str; 2] = ["LICENSE", "THIRD-PARTY-NOTICES"];
+/// The directory of the license files in the Debian package and the image.
+const DOC_DIR: &str = "usr/share/doc/thalweg";
 
 /// The executables for one architecture.
 struct BuiltExecutables {
@@ -61,6 +67,9 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         for name in EXECUTABLES {
             std::fs::copy(compiled.join(name), built.dir.join(name)).map_err(path_error(&built.dir))?;
         }
+        let [license, third_party] = LICENSE_FILES;
+        std::fs::copy(root.join(license), built.dir.join(license)).map_err(path_error(&built.dir))?;
+        std::fs::write(built.dir.join(third_party), notices::render(root, target)?).map_err(path_error(&built.dir))?;
         let archive = out.join(format!("thalweg-{}-linux-{architecture}.tar", release.version));
         tar(root, &built.dir, &archive, &release, "0")?;
         process::run(root, &["gzip", "--no-name", &archive.display().to_string()])?;

@@ -164,7 +164,7 @@ pub(crate) fn diff(root: &Path, args: &[String]) -> Result<(), String> {
     process::run(root, &[binary.as_str(), "--diff", DIFFERENCES_PAGE].into_iter().chain(args).collect::<Vec<_>>())
 }
 
-/// `cargo xtask takeover`: hands one data directory between the two brokers in both directions, and compares the files
+/// `cargo xtask migration`: hands one data directory between the two brokers in both directions, and compares the files
 /// that each writes for the same workload.
 pub(crate) fn run_migration_tests(root: &Path) -> Result<(), String> {
     let args: Vec<String> = ["conformance"].iter().chain(&MIGRATION_SCENARIOS).map(|word| (*word).to_owned()).collect();

@@ -12,6 +12,7 @@ mod lengths;
 mod manifests;
 mod rust;
 
+pub(crate) use docs::resolve_relative;
 use std::path::Path;
 use std::process::Command;
 

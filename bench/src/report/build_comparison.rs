@@ -1,4 +1,4 @@
-//! Compares this build with the `--beside` build, round by round. The two run each round within a second of each other,
+//! Compares this build with the `--compare-with` build, round by round. The two run each round within a second of each other,
 //! so a slow period on the host cancels out of their ratio.
 
 use super::Report;

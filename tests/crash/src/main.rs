@@ -1,6 +1,6 @@
 //! The crash test harness: black-box tests of a real node with power losses, kills and disk failures under load.
 //!
-//! `cargo xtask crash [--cuts N] [--kills N] [--seed S] [--partitions N] [--queries N] [--older PROGRAM] [--list]
+//! `cargo xtask crash [--power-losses N] [--kills N] [--seed S] [--partitions N] [--queries N] [--old-binary PROGRAM] [--list]
 //! [NAME..]` runs the scenarios whose names contain one of the words, or all by default, and prints results in the
 //! format of cargo's test runner. See `tests/crash/README.md`.
 
@@ -64,14 +64,14 @@ impl Options {
                 value.parse().map_err(|_| TestError::Failed(format!("{arg} wants a number, not `{value}`")))
             };
             match arg.as_str() {
-                "--cuts" => options.power_losses = u32::try_from(number()?).unwrap_or(u32::MAX),
+                "--power-losses" => options.power_losses = u32::try_from(number()?).unwrap_or(u32::MAX),
                 "--kills" => options.kills = Some(u32::try_from(number()?).unwrap_or(u32::MAX)),
                 "--queries" => options.queries = u32::try_from(number()?).unwrap_or(u32::MAX),
                 "--seed" => options.seed = number()?,
                 "--partitions" => options.partitions = i32::try_from(number()?).unwrap_or(1).clamp(1, 10_000),
-                "--older" => {
+                "--old-binary" => {
                     let binary = args.next().unwrap_or_default();
-                    options.older_binary = Some(std::fs::canonicalize(&binary).context(format!("--older `{binary}`"))?);
+                    options.older_binary = Some(std::fs::canonicalize(&binary).context(format!("--old-binary `{binary}`"))?);
                 }
                 "--list" => options.list = true,
                 other if other.starts_with('-') => return fail(format!("`{other}` is no option")),
@@ -115,13 +115,13 @@ mod tests {
     #[test]
     fn options_are_parsed_and_invalid_ones_rejected() {
         let parse = |line: &str| Options::parse(line.split_whitespace().map(str::to_owned));
-        let read = parse("--cuts 100 --seed 7 kill").expect("sound");
+        let read = parse("--power-losses 100 --seed 7 kill").expect("sound");
         assert_eq!(
             (read.power_losses, read.kills, read.seed, read.name_filters),
             (100, None, 7, vec!["kill".to_owned()])
         );
-        assert!(parse("--cuts many").is_err());
-        assert!(parse("--older /no/such/program").is_err());
+        assert!(parse("--power-losses many").is_err());
+        assert!(parse("--old-binary /no/such/program").is_err());
         assert!(parse("--all").is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Builds the Debian package: the executables, the systemd unit, the configuration and the guide.
 
-use super::{BuiltExecutables, EXECUTABLES, Release, path_error};
+use super::{BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, path_error};
 use crate::process;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -29,10 +29,10 @@ pub(super) fn build_deb(root: &Path, out: &Path, release: &Release, built: &Buil
     for (from, to, mode) in FILES {
         install_file(&root.join(from), &tree.join(to), mode)?;
     }
-    let pages = root.join(GUIDE_PATHS.0);
-    for page in std::fs::read_dir(&pages).map_err(path_error(&pages))?.flatten() {
-        install_file(&page.path(), &tree.join(GUIDE_PATHS.1).join(page.file_name()), FILE)?;
+    for name in LICENSE_FILES {
+        install_file(&built.dir.join(name), &tree.join(DOC_DIR).join(name), FILE)?;
     }
+    install_dir(&root.join(GUIDE_PATHS.0), &tree.join(GUIDE_PATHS.1))?;
     let installed =
         process::output(root, &["du", "--summarize", "--apparent-size", "-k", &tree.display().to_string()])?;
     let control = tree.join("DEBIAN");
@@ -52,6 +52,15 @@ pub(super) fn build_deb(root: &Path, out: &Path, release: &Release, built: &Buil
     let tree = tree.display().to_string();
     let build = ["dpkg-deb", "--root-owner-group", "-Zxz", "--build", &tree, &package];
     process::run_with_env(root, &build, &[("SOURCE_DATE_EPOCH", &release.time)])
+}
+
+fn install_dir(from: &Path, to: &Path) -> Result<(), String> {
+    for entry in std::fs::read_dir(from).map_err(path_error(from))? {
+        let entry = entry.map_err(path_error(from))?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() { install_dir(&from, &to) } else { install_file(&from, &to, FILE) }?;
+    }
+    Ok(())
 }
 
 fn install_file(from: &Path, to: &Path, mode: u32) -> Result<(), String> {

@@ -2,7 +2,7 @@
 //! `skopeo copy oci-archive:` can read. No container engine is needed; the image configuration is read from the
 //! Dockerfile.
 
-use super::{BuiltExecutables, EXECUTABLES, Release, path_error, sha256, tar};
+use super::{BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, path_error, sha256, tar};
 use crate::process;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -22,11 +22,14 @@ pub(super) fn build_image(root: &Path, out: &Path, release: &Release, all: &[Bui
     let mut manifests = Vec::new();
     for built in all {
         let tree = out.join("image").join(built.architecture);
-        for dir in [tree.join("usr/bin"), tree.join(DATA)] {
+        for dir in [tree.join("usr/bin"), tree.join(DOC_DIR), tree.join(DATA)] {
             std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
         }
         for name in EXECUTABLES {
             std::fs::copy(built.dir.join(name), tree.join("usr/bin").join(name)).map_err(path_error(&tree))?;
+        }
+        for name in LICENSE_FILES {
+            std::fs::copy(built.dir.join(name), tree.join(DOC_DIR).join(name)).map_err(path_error(&tree))?;
         }
         let layer = layout.build_layer(&tree, &config, release)?;
         manifests.push(layout.manifest(built, &config, &layer, release)?);

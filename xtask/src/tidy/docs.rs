@@ -73,13 +73,13 @@ fn link_targets(line: &str) -> impl Iterator<Item = String> + '_ {
 }
 
 /// Resolves `target` relative to the directory of `page`.
-fn resolve_relative(page: &str, target: &str) -> String {
+pub(crate) fn resolve_relative(page: &str, target: &str) -> String {
     let mut parts: Vec<&str> = page.split('/').collect();
     parts.pop();
     for part in target.split('/') {
         match part {
             "." | "" => {}
-            ".." => {
+            ".." if parts.last().is_some_and(|last| *last != "..") => {
                 parts.pop();
             }
             part => parts.push(part),

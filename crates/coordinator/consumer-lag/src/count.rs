@@ -37,7 +37,7 @@ impl State {
         match self {
             State::Committed => "committed",
             State::NothingCommitted => "nothing_committed",
-            State::NegativeCommit => "reader_decides",
+            State::NegativeCommit => "negative_offset",
             State::PastEnd => "past_end",
             State::Unreachable => "unreachable",
         }

@@ -36,7 +36,7 @@ fn total_to_json(sum: &TotalLag) -> Map<String, Value> {
         unreachable_partitions,
     } = sum;
     let value = json!({
-        "records": records, "at_most": is_upper_bound, "seconds": seconds(*time_lag_ms), "lost": deleted_unread,
+        "records": records, "is_upper_bound": is_upper_bound, "seconds": seconds(*time_lag_ms), "lost": deleted_unread,
         "in_transactions": unstable_offsets, "unreachable": unreachable_partitions,
     });
     if let Value::Object(fields) = value { fields } else { Map::new() }
@@ -100,13 +100,13 @@ pub fn described(now: Timestamp, partitions: &[PartitionLagEntry<'_>], trend: &T
         json!({
             "topic": entry.topic, "partition": entry.partition, "state": count.state.name(),
             "committed": entry.committed, "log_start": log.map(|log| log.start), "log_end": log.map(|log| log.end),
-            "records": count.records, "at_most": count.is_upper_bound, "seconds": seconds(count.time_lag_ms(now)),
+            "records": count.records, "is_upper_bound": count.is_upper_bound, "seconds": seconds(count.time_lag_ms(now)),
             "lost": count.deleted_unread, "in_transactions": count.unstable_offsets, "member": entry.member,
         })
     };
     let furthest = partitions.iter().filter(|entry| entry.count.records.is_some_and(|records| records > 0));
     let furthest = furthest.max_by_key(|entry| (entry.count.time_lag_ms(now), entry.count.records));
-    let held_up_by = furthest.map(|entry| {
+    let most_lagging = furthest.map(|entry| {
         json!({
             "topic": entry.topic, "partition": entry.partition, "member": entry.member, "records": entry.count.records,
             "seconds": seconds(entry.count.time_lag_ms(now)),
@@ -123,7 +123,7 @@ pub fn described(now: Timestamp, partitions: &[PartitionLagEntry<'_>], trend: &T
     report.insert("at_ms".to_owned(), json!(now.0));
     report.insert("partitions".to_owned(), Value::Array(partitions.iter().map(partition_json).collect()));
     report.insert("trend".to_owned(), trend_to_json(trend));
-    report.insert("held_up_by".to_owned(), json!(held_up_by));
+    report.insert("most_lagging".to_owned(), json!(most_lagging));
     report.insert("history".to_owned(), Value::Array(history.iter().map(of_series).collect()));
     Value::Object(report)
 }
@@ -164,12 +164,12 @@ mod tests {
         let report = described(Timestamp(2_500), &partitions, &Trend::from_samples(std::iter::empty()), &[]);
         assert_eq!((report["records"].as_u64(), report["seconds"].as_f64()), (Some(70), Some(2.5)));
         assert_eq!(
-            (report["held_up_by"]["partition"].as_i64(), report["held_up_by"]["member"].as_str()),
+            (report["most_lagging"]["partition"].as_i64(), report["most_lagging"]["member"].as_str()),
             (Some(1), Some("b"))
         );
         assert_eq!(report["partitions"][0]["state"], "committed");
         assert!(
-            described(Timestamp(0), &partitions[..1], &Trend::from_samples(std::iter::empty()), &[])["held_up_by"]
+            described(Timestamp(0), &partitions[..1], &Trend::from_samples(std::iter::empty()), &[])["most_lagging"]
                 .is_null()
         );
     }

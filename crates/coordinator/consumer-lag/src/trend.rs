@@ -54,7 +54,7 @@ impl TrendDirection {
         match self {
             TrendDirection::Unknown => "unknown",
             TrendDirection::CaughtUp => "caught_up",
-            TrendDirection::KeepingUp => "keeps_up",
+            TrendDirection::KeepingUp => "keeping_up",
             TrendDirection::CatchingUp { .. } => "catching_up",
             TrendDirection::Steady => "steady",
             TrendDirection::FallingBehind => "falling_behind",

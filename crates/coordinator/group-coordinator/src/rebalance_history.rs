@@ -266,7 +266,7 @@ impl RebalanceHistories {
 
 fn rebalance_json(rebalance: &Rebalance) -> serde_json::Value {
     let events: Vec<_> =
-        rebalance.events.iter().map(|event| json!({"at_ms": event.timestamp.0, "what": event.description})).collect();
+        rebalance.events.iter().map(|event| json!({"at_ms": event.timestamp.0, "description": event.description})).collect();
     let moves: Vec<_> = rebalance
         .moves
         .iter()
@@ -277,7 +277,7 @@ fn rebalance_json(rebalance: &Rebalance) -> serde_json::Value {
         })
         .collect();
     json!({
-        "began_ms": rebalance.started_at.0, "ended_ms": rebalance.ended.map(|at| at.0), "took_ms": rebalance.duration_ms,
+        "started_ms": rebalance.started_at.0, "ended_ms": rebalance.ended.map(|at| at.0), "took_ms": rebalance.duration_ms,
         "is_rebalance": rebalance.is_rebalance, "generation": rebalance.generation, "members": rebalance.members,
         "events": events, "events_dropped": rebalance.events_dropped,
         "moves": moves, "moves_dropped": rebalance.moves_dropped,

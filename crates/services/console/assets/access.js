@@ -8,8 +8,8 @@ import { plural, time } from "./words.js";
 function principals({ users, acls }) {
   const all = new Map();
   const entryFor = (name) => all.get(name) ?? all.set(name, { name, mechanisms: [], aclCount: 0 }).get(name);
-  for (const { name, mechanisms } of users.why_not ? [] : users) entryFor(`User:${name}`).mechanisms = mechanisms;
-  for (const { principal } of acls.why_not ? [] : acls) entryFor(principal).aclCount += 1;
+  for (const { name, mechanisms } of users.error_message ? [] : users) entryFor(`User:${name}`).mechanisms = mechanisms;
+  for (const { principal } of acls.error_message ? [] : acls) entryFor(principal).aclCount += 1;
   return [...all.values()];
 }
 
@@ -87,10 +87,10 @@ export function access(page) {
     const { data } = state;
     if (!data) return [h("h1", null, "Access"), h("p.muted", null, page.errorMessage ? "No data available." : "Loading …")];
     const { acls, quotas } = data;
-    const rows = acls.why_not ? [] : acls.filter((acl) => Object.values(acl).join(" ").toLowerCase().includes(state.text));
+    const rows = acls.error_message ? [] : acls.filter((acl) => Object.values(acl).join(" ").toLowerCase().includes(state.text));
     return [
-      h("div.head", null, h("h1", null, "Access"), h("span.muted", null, acls.why_not ? "" : plural(acls.length, "ACL"))),
-      acls.why_not ? h("p.muted", null, `ACLs are unavailable: ${acls.why_not}.`) : [
+      h("div.head", null, h("h1", null, "Access"), h("span.muted", null, acls.error_message ? "" : plural(acls.length, "ACL"))),
+      acls.error_message ? h("p.muted", null, `ACLs are unavailable: ${acls.error_message}.`) : [
         checkForm(data), checkResult(), state.errorMessage && h("p.bad", { role: "alert" }, state.errorMessage),
         h("h2", null, "ACLs"),
         h("div.tools", null, h("input", { type: "search", "aria-label": "Filter ACLs", placeholder: "Filter by principal, resource or operation", oninput: filterAcls })),
@@ -101,9 +101,9 @@ export function access(page) {
         h("div.tools", null, h("input", { type: "search", "aria-label": "Filter the audit log", placeholder: "Filter by principal, resource or any text", oninput: filterAuditLog })),
         log.view(state.auditEntries)],
       h("h2", null, "Quotas"),
-      quotas.why_not ? h("p.muted", null, `Unavailable: ${quotas.why_not}.`)
+      quotas.error_message ? h("p.muted", null, `Unavailable: ${quotas.error_message}.`)
         : quotas.length === 0 ? h("p.muted", null, "No quotas are configured.")
-          : h("ul.plain", null, quotas.map((item) => h("li", null, item.of.map(([kind, name]) => `${kind} ${name ?? "(default)"}`).join(", "), ": ", Object.entries(item.values).map(([key, value]) => `${key} ${value}`).join(", ")))),
+          : h("ul.plain", null, quotas.map((item) => h("li", null, item.entity.map(([kind, name]) => `${kind} ${name ?? "(default)"}`).join(", "), ": ", Object.entries(item.values).map(([key, value]) => `${key} ${value}`).join(", ")))),
     ];
   };
   return { title: "Access", view };

@@ -8,7 +8,7 @@ import { count, duration, plural, time, formatLag } from "./words.js";
 /** Labels for the partition states that the server reports. */
 const STATE_LABELS = {
   nothing_committed: "no committed offset",
-  reader_decides: "negative offset",
+  negative_offset: "negative offset",
   past_end: "offset out of range",
   unreachable: "leader unavailable",
 };
@@ -16,7 +16,7 @@ const STATE_LABELS = {
 const STATE_DESCRIPTIONS = {
   committed: "",
   nothing_committed: "No offset is committed. Lag is counted from the log start offset.",
-  reader_decides: "The committed offset is negative. The consumer's auto.offset.reset determines where it starts.",
+  negative_offset: "The committed offset is negative. The consumer's auto.offset.reset determines where it starts.",
   past_end: "The committed offset is beyond the log end offset.",
   unreachable: "The partition leader is not responding.",
 };
@@ -124,9 +124,9 @@ export function group(page) {
         h("div.scroller.compact", { tabindex: 0, role: "region", "aria-label": "Plan" }, h("table.rows", null,
           h("thead", null, h("tr", null, ["Partition", "Current offset", "New offset"].map((title, index) => h("th", { scope: "col", class: index ? "number" : null }, title)))),
           h("tbody", null, planned.moves.map((item) => h("tr", { "data-key": `${item.topic} ${item.partition}` }, h("td", null, `${item.topic}-${item.partition}`), h("td.number", null, count(item.from)), h("td.number", null, item.to === item.from ? h("span.muted", null, "unchanged") : count(item.to))))))),
-        planned.why_not && h("p.bad", null, `Cannot reset offsets: ${planned.why_not}.`)],
+        planned.error_message && h("p.bad", null, `Cannot reset offsets: ${planned.error_message}.`)],
       h("p.bad", { role: "alert" }, errorMessage),
-      h("div.buttons", null, planned && changed.length > 0 && !planned.why_not && h("button.primary", { type: "button", onclick: applyReset }, "Apply reset"),
+      h("div.buttons", null, planned && changed.length > 0 && !planned.error_message && h("button.primary", { type: "button", onclick: applyReset }, "Apply reset"),
         h("button", { type: "button", onclick: () => set({ reset: null }) }, "Cancel")));
   };
   return { title: name, view };
@@ -136,10 +136,10 @@ const clientOf = (group, id) => group.members.find((member) => member.id === id)
 
 /** Renders a summary of the group's lag. */
 function lagSummary(lag) {
-  const slowest = lag.held_up_by;
+  const slowest = lag.most_lagging;
   const first = lag.records === null ? "Lag is unknown."
     : lag.records === 0 ? "No lag: the group is caught up."
-      : `Lag: ${lag.at_most ? "at most " : ""}${plural(lag.records, "record")}${lag.seconds === null ? "" : `; time lag ${duration(lag.seconds)}`}${lag.trend && lag.trend.state !== "unknown" ? `; ${lag.trend.text}` : ""}.`;
+      : `Lag: ${lag.is_upper_bound ? "at most " : ""}${plural(lag.records, "record")}${lag.seconds === null ? "" : `; time lag ${duration(lag.seconds)}`}${lag.trend && lag.trend.state !== "unknown" ? `; ${lag.trend.text}` : ""}.`;
   return h("div.lag-summary", null, h("p.large", null, first),
     slowest && lag.records > 0 && h("p", null, `Most lag: partition ${slowest.topic}-${slowest.partition} (${slowest.member ? `consumer ${slowest.member}` : "no consumer assigned"})`),
     lag.lost > 0 && h("p.warn", null, `${plural(lag.lost, "record")} were deleted before the group consumed them.`),
@@ -175,7 +175,7 @@ function ranges(numbers) {
 function rebalances(all) {
   if (all === null) return h("p.muted", null, "Rebalance history is unavailable: Apache Kafka brokers do not record it.");
   if (!all.length) return h("p.muted", null, "No rebalances since the group coordinator started.");
-  return h("ol.rebalances", null, all.slice(0, 10).map((item) => h("li", { "data-key": String(item.began_ms) },
-    h("p", null, h("strong", null, time(item.began_ms, false)), ` ${item.took_ms === null ? "rebalance in progress" : item.is_rebalance === false ? "no rebalance" : `${plural(item.members, "member")}, took ${count(item.took_ms)} ms`}`),
-    h("ul", null, (item.events ?? []).map((event) => h("li", null, h("span.muted", null, time(event.at_ms)), ` ${event.what}`))))));
+  return h("ol.rebalances", null, all.slice(0, 10).map((item) => h("li", { "data-key": String(item.started_ms) },
+    h("p", null, h("strong", null, time(item.started_ms, false)), ` ${item.took_ms === null ? "rebalance in progress" : item.is_rebalance === false ? "no rebalance" : `${plural(item.members, "member")}, took ${count(item.took_ms)} ms`}`),
+    h("ul", null, (item.events ?? []).map((event) => h("li", null, h("span.muted", null, time(event.at_ms)), ` ${event.description}`))))));
 }

@@ -49,9 +49,9 @@ export function overview(page) {
   page.every(5000, async () => {
     data = await get("/api/overview", {}, page.signal);
   });
-  const problem = (item) => h("li", { class: `note ${item.weight}`, "data-key": `${item.about} ${item.text}` },
-    h("span.severity", null, SEVERITY_LABELS[item.weight]),
-    h("p", null, h("a", { href: item.page.startsWith("/groups/") ? path("groups", item.about) : item.page }, item.about), ` ${item.text}.`),
+  const problem = (item) => h("li", { class: `note ${item.severity}`, "data-key": `${item.subject} ${item.text}` },
+    h("span.severity", null, SEVERITY_LABELS[item.severity]),
+    h("p", null, h("a", { href: item.page.startsWith("/groups/") ? path("groups", item.subject) : item.page }, item.subject), ` ${item.text}.`),
     h("p.next", null, h("span.muted", null, "Suggested action: "), item.next));
   const stat = (name, number, href) => h("a.stat", { href }, h("strong", null, typeof number === "string" ? number : count(number)), h("span", null, name));
   const used = (fraction) => (fraction === null || fraction === undefined ? "–" : `${Math.round(fraction * 100)} %`);
@@ -64,10 +64,10 @@ export function overview(page) {
       h("div.stats", null, stat("brokers", sizes.brokers, "/cluster"), stat("topics", sizes.topics, "/topics"),
         stat("partitions", sizes.partitions, "/topics"), stat("groups", data?.groups, "/groups"),
         stat("highest disk usage", used(data?.disk_used), "/cluster")),
-      sizes.why_not && h("p.muted", null, `Cluster health is unavailable: ${sizes.why_not}.`),
+      sizes.error_message && h("p.muted", null, `Cluster health is unavailable: ${sizes.error_message}.`),
       h("h2", null, "Problems"),
       !data && h("p.muted", null, page.errorMessage ? "No data available." : "Loading …"),
-      data && notes.length === 0 && h("p.success", null, sizes.why_not ? "No problems found in the resources that you are authorized to see." : "No problems found. No partitions are offline or under-replicated, and no consumer group is stalled."),
+      data && notes.length === 0 && h("p.success", null, sizes.error_message ? "No problems found in the resources that you are authorized to see." : "No problems found. No partitions are offline or under-replicated, and no consumer group is stalled."),
       notes.length > 0 && h("ul.notes", null, notes.map(problem)),
     ];
   };

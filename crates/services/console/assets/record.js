@@ -96,12 +96,12 @@ export function recordPanel(page, name, onClose) {
         payload.base64 !== undefined && h("select", { "aria-label": `${title} format`, value: selectedFormat, onchange: selectFormat }, FORMATS.map(([key, item]) => h("option", { value: key }, item))),
         h("button.muted", { type: "button", onclick: () => navigator.clipboard.writeText(payload.text) }, "Copy")),
       h("pre", { tabindex: 0, "aria-label": title }, content),
-      payload.is_cut && h("p.muted", null, "Truncated. Download the record to see all of it."));
+      payload.is_truncated && h("p.muted", null, "Truncated. Download the record to see all of it."));
   };
   const headers = (all) => h("section.part", null, h("h3", null, all.length ? plural(all.length, "header") : "No headers"),
     all.length > 0 && h("dl.headers", null, all.map(({ name: key, value }) => h("div", null, h("dt", null, key), h("dd", null, value ? value.text || h("em", null, "empty") : h("em", null, "null"))))));
   const deadLetterInfo = (origin) => h("section.dead-letter", null,
-    h("p", null, `Dead-lettered by ${origin.by}. Source: topic `, h("a", { href: path("topics", origin.topic) }, origin.topic), origin.partition === null ? "" : `, partition ${origin.partition}`, origin.offset === null ? "" : `, offset ${origin.offset}`, "."),
+    h("p", null, `Dead-lettered by ${origin.framework}. Source: topic `, h("a", { href: path("topics", origin.topic) }, origin.topic), origin.partition === null ? "" : `, partition ${origin.partition}`, origin.offset === null ? "" : `, offset ${origin.offset}`, "."),
     origin.reason && h("p.muted", null, origin.reason),
     !page.session?.read_only && h("button", { type: "button", onclick: () => redrive([`${state.record.partition}:${state.record.offset}`]) }, "Redrive"));
 
@@ -121,7 +121,7 @@ export function recordPanel(page, name, onClose) {
 
   // Text and JSON are edited directly. Unchanged parts are copied from the original record.
   // Data with a schema is edited as JSON and serialized again with the same schema.
-  const isEditable = (payload) => !payload || (payload.base64 !== undefined && !payload.is_cut && (payload.edit || ["json", "text"].includes(payload.format)));
+  const isEditable = (payload) => !payload || (payload.base64 !== undefined && !payload.is_truncated && (payload.edit || ["json", "text"].includes(payload.format)));
   const indented = (text) => pretty(text).map((part) => (Array.isArray(part) ? part[1] : part)).join("");
   function openEditor(template, isTombstone = false) {
     const field = (payload) => {
@@ -160,7 +160,7 @@ export function recordPanel(page, name, onClose) {
     };
     const input = (title, model, nullLabel) => h("fieldset", null, h("legend", null, title),
       model.isReadOnly ? h("p.muted", null, `The original ${model.format} bytes are sent unchanged.`) : h("textarea", { "aria-label": title, rows: title === "Key" ? 1 : 10, autofocus: title === "Value", disabled: model.isNull, value: model.text, oninput: change(model, "text"), spellcheck: "false" }),
-      model.edit && h("p.muted", null, model.edit.is_whole ? `Will be serialized as ${model.format}.` : h("span.warn", null, `Some fields are not in the ${model.format} schema and will be lost if you edit this data.`)),
+      model.edit && h("p.muted", null, model.edit.is_lossless ? `Will be serialized as ${model.format}.` : h("span.warn", null, `Some fields are not in the ${model.format} schema and will be lost if you edit this data.`)),
       h("label.check", null, h("input", { type: "checkbox", checked: model.isNull, onchange: change(model, "isNull") }), nullLabel));
     const removeHeader = (index) => () => {
       form.headers.splice(index, 1);
@@ -193,7 +193,7 @@ export function recordPanel(page, name, onClose) {
   const redriveDialog = () => {
     const { recordIds, records, errorMessage, execute } = state.redrivePlan;
     const ready = records.filter((item) => item.to);
-    const row = (item) => h("li", null, `${item.partition}:${item.offset} `, item.to ? `to ${item.to.topic}${item.to.partition === null ? "" : `, partition ${item.to.partition}`}${item.to.offset === null ? "" : `, offset ${item.to.offset}`}` : h("span.bad", null, `skipped: ${item.why_not}`));
+    const row = (item) => h("li", null, `${item.partition}:${item.offset} `, item.to ? `to ${item.to.topic}${item.to.partition === null ? "" : `, partition ${item.to.partition}`}${item.to.offset === null ? "" : `, offset ${item.to.offset}`}` : h("span.bad", null, `skipped: ${item.error_message}`));
     return h("dialog", { "aria-labelledby": "letters", onclose: () => set({ redrivePlan: null }) },
       h("h2", { id: "letters" }, execute ? `${plural(ready.length, "record")} redriven` : `Redrive ${plural(ready.length, "record")}?`),
       h("p.muted", null, "Each record is produced to the source topic named in its headers, without the error headers. The dead letters are not deleted."),

@@ -15,7 +15,7 @@ export function sql(page) {
     const onLine = (line) => {
       state.columns = line.columns ?? state.columns;
       if (line.row) state.rows.push(line.row);
-      state.errorMessage = line.trouble ?? state.errorMessage;
+      state.errorMessage = line.error_message ?? state.errorMessage;
       state.isDone ||= Boolean(line.end);
       page.update();
     };

@@ -43,7 +43,7 @@ export function topic(page) {
 
 function summary(topic) {
   const known = topic.partitions.filter((item) => item.end !== null);
-  const offsets = known.reduce((sum, item) => sum + Number(item.end) - Number(item.begin), 0);
+  const offsets = known.reduce((sum, item) => sum + Number(item.end) - Number(item.start), 0);
   return `${plural(topic.partitions.length, "partition")} · ${plural(offsets, "offset")}${known.length < topic.partitions.length ? " (excluding offline partitions)" : ""}`;
 }
 
@@ -86,7 +86,7 @@ function records(page, name) {
         if (state.results.length > limit) state.results.pop();
       }
       state.done = line.progress ?? line.end ?? state.done;
-      state.errorMessage = line.following ? null : line.trouble ?? state.errorMessage;
+      state.errorMessage = line.following ? null : line.error_message ?? state.errorMessage;
       if (line.end) state.activeSearch = null;
       page.update();
     };
@@ -145,17 +145,17 @@ function records(page, name) {
   const id = (record) => `${record.partition}:${record.offset}`;
   const progress = () => {
     const { done, activeSearch, live, results } = state;
-    const deadLetterIds = results.filter((record) => record.is_letter).map(id);
+    const deadLetterIds = results.filter((record) => record.is_dead_letter).map(id);
     const all = () => {
       state.selected = new Set(deadLetterIds);
       page.update();
     };
     const speed = done?.ms > 300 ? `, ${size((done.bytes * 1000) / done.ms)}/s` : "";
-    const part = done && done.of > 0 ? Math.min(100, (done.offsets / done.of) * 100) : 0;
+    const part = done && done.total_offsets > 0 ? Math.min(100, (done.offsets / done.total_offsets) * 100) : 0;
     let text = "";
     if (live) text = `Live tail: ${plural(results.length, "record")} so far`;
-    else if (activeSearch) text = done ? `Scanned ${count(done.offsets)} of ${count(done.of)} offsets${speed}; ${plural(results.length, "record")} found` : "Searching …";
-    else if (done) text = `${plural(results.length, "record")}, newest first${done.ms > 300 ? `; ${count(done.offsets)} of ${count(done.of)} offsets scanned in ${duration(done.ms / 1000)}${speed}` : ""}`;
+    else if (activeSearch) text = done ? `Scanned ${count(done.offsets)} of ${count(done.total_offsets)} offsets${speed}; ${plural(results.length, "record")} found` : "Searching …";
+    else if (done) text = `${plural(results.length, "record")}, newest first${done.ms > 300 ? `; ${count(done.offsets)} of ${count(done.total_offsets)} offsets scanned in ${duration(done.ms / 1000)}${speed}` : ""}`;
     return h("div.progress", null,
       h("div.track", { class: activeSearch && !live ? "track running" : "track" }, h("span", { style: { width: `${activeSearch && !live ? part : 0}%` } })),
       h("p.muted", { role: "status" }, text, state.errorMessage && h("span.bad", null, ` ${state.errorMessage}`)),
@@ -172,7 +172,7 @@ function records(page, name) {
       page.update();
     };
     return h("tr", { "data-key": id(record), class: id(record) === state.open ? "selected" : null },
-      h("td", null, record.is_letter && h("input", { type: "checkbox", "aria-label": `Select dead letter ${id(record)}`, checked: state.selected.has(id(record)), onchange: toggleSelected }),
+      h("td", null, record.is_dead_letter && h("input", { type: "checkbox", "aria-label": `Select dead letter ${id(record)}`, checked: state.selected.has(id(record)), onchange: toggleSelected }),
         h("button.row", { type: "button", onclick: () => show(record), title: iso(record.timestamp) }, time(record.timestamp))),
       h("td.number.wide", null, id(record)),
       h("td", null, cell(record.key, "no key")),
@@ -210,7 +210,7 @@ function partitions(page, name, state) {
       { name: "Partition", sortBy: (item) => item.partition, render: (item) => String(item.partition), width: "7rem" },
       { name: "Leader", sortBy: (item) => item.leader, render: (item) => (item.leader === null ? h("span.tag.bad", null, "none") : `broker ${item.leader}`), width: "9rem" },
       { name: "Replicas", render: (item) => item.replicas.map((node) => h("span", { class: item.in_sync.includes(node) ? "tag" : "tag warn", title: item.in_sync.includes(node) ? "in sync" : "out of sync" }, String(node))) },
-      { name: "Start offset", kind: "number wide", sortBy: (item) => Number(item.begin), render: (item) => count(item.begin) },
+      { name: "Start offset", kind: "number wide", sortBy: (item) => Number(item.start), render: (item) => count(item.start) },
       { name: "End offset", kind: "number", sortBy: (item) => Number(item.end), render: (item) => count(item.end) },
     ],
   });
@@ -262,11 +262,11 @@ function settings(page, name) {
       edit({ ...state.editing, errorMessage: error.message });
     }
   };
-  const dialog = ({ name: config, value, otherwise, errorMessage }) => h("dialog", { "aria-labelledby": "config", onclose: () => edit(null) },
+  const dialog = ({ name: config, value, default_value: defaultValue, errorMessage }) => h("dialog", { "aria-labelledby": "config", onclose: () => edit(null) },
     h("form", { onsubmit: (event) => { event.preventDefault(); set(new FormData(event.target).get("value")); } },
       h("h2", { id: "config" }, config),
       h("label", null, "Value", h("input", { name: "value", value: value ?? "", autofocus: true })),
-      h("p.muted", null, otherwise === null ? "No default value." : `Default: ${otherwise}`),
+      h("p.muted", null, defaultValue === null ? "No default value." : `Default: ${defaultValue}`),
       h("p.bad", { role: "alert" }, errorMessage),
       h("div.buttons", null, h("button.primary", null, "Save"), h("button", { type: "button", onclick: () => set(null) }, "Reset to default"), h("button", { type: "button", onclick: () => edit(null) }, "Cancel"))));
   const list = table(page, {
@@ -277,8 +277,8 @@ function settings(page, name) {
       // Non-default configs sort first.
       { name: "Name", sortBy: (config) => `${config.is_default ? 1 : 0} ${config.name}`, render: (config) => (page.session?.read_only ? config.name : h("button.row", { type: "button", onclick: () => edit(config) }, config.name)) },
       { name: "Value", render: (config) => (config.is_secret ? h("em", null, "sensitive") : [!config.is_default && h("span.tag.warn", null, "overridden"), config.value || h("em", null, "empty"), h("span.muted", null, humanReadable(config))]) },
-      { name: "Source", kind: "wide", render: (config) => (config.set_by === "nobody" ? h("span.muted", null, "default") : config.set_by) },
-      { name: "Default", kind: "wide", render: (config) => h("span.muted", null, config.is_default ? "" : config.otherwise) },
+      { name: "Source", kind: "wide", render: (config) => (config.source === "default" ? h("span.muted", null, "default") : config.source) },
+      { name: "Default", kind: "wide", render: (config) => h("span.muted", null, config.is_default ? "" : config.default_value) },
     ],
   });
   const toggle = (event) => {

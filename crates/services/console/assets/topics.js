@@ -24,7 +24,7 @@ export function topics(page) {
   async function loadOffsets() {
     const names = list.visibleRows().map((topic) => topic.name);
     if (!names.length) return;
-    const response = await get("/api/figures", { topic: names }, page.signal);
+    const response = await get("/api/record-counts", { topic: names }, page.signal);
     const now = performance.now();
     for (const [name, offsets] of Object.entries(response.topics)) {
       const last = state.throughput.get(name);

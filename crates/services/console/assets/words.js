@@ -55,5 +55,5 @@ export function iso(millis) {
 /** Formats a group's lag in records. An upper bound is prefixed with "≤". */
 export function formatLag(lag) {
   if (!lag || lag.records === null || lag.records === undefined) return UNKNOWN;
-  return `${lag.at_most && lag.records > 0 ? "≤ " : ""}${count(lag.records)}`;
+  return `${lag.is_upper_bound && lag.records > 0 ? "≤ " : ""}${count(lag.records)}`;
 }

@@ -17,7 +17,7 @@ pub(crate) async fn get_access(service: &Service, ctx: &UserContext) -> HandlerR
     };
     let acls = ctx.admin.acls(&Filter::MATCH_ALL).await.map(|acls| acls.iter().map(acl).collect::<Vec<_>>().into());
     let quotas = ctx.admin.quotas().await.map(|quotas| {
-        let quota = |(entity, values): &(client::QuotaEntity, _)| json!({"of": entity, "values": values});
+        let quota = |(entity, values): &(client::QuotaEntity, _)| json!({"entity": entity, "values": values});
         quotas.iter().map(quota).collect::<Vec<Value>>().into()
     });
     let users = ctx.admin.scram_users().await.map(|users| {

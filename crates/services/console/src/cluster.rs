@@ -31,7 +31,7 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
         "id": described.cluster_id,
         "brokers": brokers,
         "quorum": value_or_error(admin.describe_quorum().await.map(|found| quorum(&found))),
-        "faults": value_or_error(admin.check_health().await.map(|health| health_problems(&health))),
+        "problems": value_or_error(admin.check_health().await.map(|health| health_problems(&health))),
         "moves": value_or_error(moves),
         "features": value_or_error(features),
     })))
@@ -48,7 +48,7 @@ pub(crate) async fn plan(ctx: &UserContext, query: &Query) -> HandlerResult {
         let copies = one.target_replicas.iter().filter(|broker| !one.current.replicas.contains(broker)).count();
         json!({
             "topic": one.current.topic, "partition": one.current.partition, "from": one.current.replicas, "to": one.target_replicas,
-            "copies": copies,
+            "new_replicas": copies,
         })
     };
     Ok(ok(&json!({"moves": moves.iter().map(one).collect::<Vec<_>>()})))
@@ -80,20 +80,20 @@ pub(crate) async fn execute_reassignment(ctx: &UserContext, body: &Value) -> Han
 /// Returns one section of a response, or its error message in its place, for example if the user is not authorized to
 /// see it.
 pub(crate) fn value_or_error(part: Result<Value, Error>) -> Value {
-    part.unwrap_or_else(|error| json!({"why_not": error.to_string()}))
+    part.unwrap_or_else(|error| json!({"error_message": error.to_string()}))
 }
 
 async fn broker(admin: &Admin, node: &BrokerNode, is_fenced: bool, controller: i32) -> Value {
     let dirs = match is_fenced {
-        true => json!({"why_not": "the broker is fenced and does not serve requests"}),
+        true => json!({"error_message": "the broker is fenced and does not serve requests"}),
         false => {
             let dirs = admin.describe_log_dirs(node.id).await;
             value_or_error(dirs.map(|dirs| dirs.iter().map(log_dir).collect()))
         }
     };
     json!({
-        "id": node.id, "address": node.address(), "rack": node.rack, "serves": !is_fenced,
-        "takes_changes": node.id == controller, "log_dirs": dirs,
+        "id": node.id, "address": node.address(), "rack": node.rack, "is_online": !is_fenced,
+        "is_controller": node.id == controller, "log_dirs": dirs,
     })
 }
 
@@ -126,9 +126,9 @@ fn quorum(found: &QuorumDescription) -> Value {
 
 fn health_problems(health: &client::ClusterHealth) -> Value {
     let problem =
-        |problem: &client::HealthProblem| json!({"about": problem.subject, "why": problem.reason, "cure": problem.fix});
+        |problem: &client::HealthProblem| json!({"subject": problem.subject, "reason": problem.reason, "fix": problem.fix});
     json!({
-        "all": health.problems.len(), "told": health.problems.iter().take(MAX_LISTED_PROBLEMS).map(problem).collect::<Vec<_>>(),
+        "count": health.problems.len(), "listed": health.problems.iter().take(MAX_LISTED_PROBLEMS).map(problem).collect::<Vec<_>>(),
         "brokers": health.brokers, "topics": health.topics, "partitions": health.partitions,
     })
 }

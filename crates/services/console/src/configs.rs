@@ -18,8 +18,8 @@ fn config(entry: &ConfigEntry) -> Value {
         "name": entry.name,
         "value": entry.value,
         "is_default": entry.source.is_default(),
-        "set_by": source_label(entry),
-        "otherwise": otherwise.and_then(|synonym| synonym.value.as_deref()),
+        "source": source_label(entry),
+        "default_value": otherwise.and_then(|synonym| synonym.value.as_deref()),
         "is_secret": entry.sensitive,
     })
 }
@@ -29,7 +29,7 @@ fn source_label(entry: &ConfigEntry) -> &'static str {
         "DYNAMIC_TOPIC_CONFIG" => "this topic",
         "DYNAMIC_BROKER_CONFIG" | "STATIC_BROKER_CONFIG" => "the broker",
         "DYNAMIC_DEFAULT_BROKER_CONFIG" => "all brokers",
-        "DEFAULT_CONFIG" => "nobody",
+        "DEFAULT_CONFIG" => "default",
         other => other,
     }
 }

@@ -83,9 +83,9 @@ async fn compute_summaries(ctx: &UserContext, groups: &[&ListedGroup]) -> Result
         }
         let all: i64 = topics.values().map(|lag| lag.records).sum();
         let lost: i64 = topics.values().map(|lag| lag.lost_records).sum();
-        let topic = |(topic, lag): (&&str, &Lag)| json!({"topic": topic, "records": lag.records, "at_most": lag.records > 0, "seconds": null});
+        let topic = |(topic, lag): (&&str, &Lag)| json!({"topic": topic, "records": lag.records, "is_upper_bound": lag.records > 0, "seconds": null});
         json!({
-            "records": all, "at_most": all > 0, "seconds": null, "lost": lost, "in_transactions": null,
+            "records": all, "is_upper_bound": all > 0, "seconds": null, "lost": lost, "in_transactions": null,
             "topics": topics.iter().map(topic).collect::<Vec<_>>(), "trend": null, "recent": null,
         })
     };
@@ -114,8 +114,8 @@ pub(crate) async fn partitions(
     let furthest = rows.iter().filter(|row| row["records"].as_i64().is_some_and(|records| records > 0));
     let furthest = furthest.max_by_key(|row| row["records"].as_i64());
     Ok(json!({
-        "records": sum("records"), "at_most": sum("records") > 0, "seconds": seconds, "lost": sum("lost"),
-        "in_transactions": null, "partitions": rows, "trend": null, "held_up_by": furthest, "history": [],
+        "records": sum("records"), "is_upper_bound": sum("records") > 0, "seconds": seconds, "lost": sum("lost"),
+        "in_transactions": null, "partitions": rows, "trend": null, "most_lagging": furthest, "history": [],
     }))
 }
 
@@ -125,7 +125,7 @@ fn partition((topic, number): &TopicPartition, entry: &GroupLag, member: Option<
     let state = match entry.committed {
         _ if !is_known => "unreachable",
         None => "nothing_committed",
-        Some(..0) => "reader_decides",
+        Some(..0) => "negative_offset",
         Some(offset) if offset > entry.log_end => "past_end",
         Some(_) => "committed",
     };
@@ -138,7 +138,7 @@ fn partition((topic, number): &TopicPartition, entry: &GroupLag, member: Option<
     json!({
         "topic": topic, "partition": number, "state": state, "committed": entry.committed, "log_start": known(entry.log_start),
         "log_end": known(entry.log_end), "records": found.map(|lag| lag.records),
-        "at_most": found.is_some_and(|lag| lag.records > 0), "seconds": seconds,
+        "is_upper_bound": found.is_some_and(|lag| lag.records > 0), "seconds": seconds,
         "lost": entry.committed.and(found).map(|lag| lag.lost_records), "in_transactions": null, "member": member,
     })
 }

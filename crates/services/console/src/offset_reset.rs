@@ -103,10 +103,10 @@ pub(crate) async fn plan(ctx: &UserContext, group: &str, body: &Value) -> Handle
         };
         json!({
             "topic": tp.0, "partition": tp.1, "from": at.committed.map(response::json_integer),
-            "to": target.offset(&at).map(response::json_integer), "begin": response::json_integer(at.start), "end": response::json_integer(at.end),
+            "to": target.offset(&at).map(response::json_integer), "start": response::json_integer(at.start), "end": response::json_integer(at.end),
         })
     };
-    Ok(ok(&json!({"moves": partitions.iter().map(row).collect::<Vec<_>>(), "why_not": blocker})))
+    Ok(ok(&json!({"moves": partitions.iter().map(row).collect::<Vec<_>>(), "error_message": blocker})))
 }
 
 /// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.

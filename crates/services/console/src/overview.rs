@@ -35,7 +35,7 @@ pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
 }
 
 fn notice(weight: &str, subject: &str, text: String, next: String, page: String) -> Value {
-    json!({"weight": weight, "about": subject, "text": text, "next": next, "page": page})
+    json!({"severity": weight, "subject": subject, "text": text, "next": next, "page": page})
 }
 
 /// Returns the cluster's health problems. Many partitions with the same cause become one note.
@@ -100,7 +100,7 @@ fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
     let records = lag["records"].as_i64().filter(|records| *records > 0)?;
     let page = format!("/groups/{group}");
     let count_text =
-        if lag["at_most"] == true { format!("up to {}", format_thousands(records)) } else { format_thousands(records) };
+        if lag["is_upper_bound"] == true { format!("up to {}", format_thousands(records)) } else { format_thousands(records) };
     if state.eq_ignore_ascii_case("empty") {
         let text = format!("has {count_text} records to read, and no member that reads them");
         return Some(notice(
@@ -151,7 +151,7 @@ mod tests {
         };
         assert_eq!(health_notices(&health(3)).len(), 3);
         let notices = health_notices(&health(100));
-        assert_eq!((notices.len(), notices[0]["about"].as_str()), (1, Some("rides-0 and 99 more")));
+        assert_eq!((notices.len(), notices[0]["subject"].as_str()), (1, Some("rides-0 and 99 more")));
     }
 
     #[test]
@@ -164,9 +164,9 @@ mod tests {
 
     #[test]
     fn lagging_group_is_reported_if_empty_or_falling_behind() {
-        let lag = |records, trend| json!({"records": records, "at_most": false, "trend": {"state": trend, "text": "falls behind by 3 s a minute"}});
+        let lag = |records, trend| json!({"records": records, "is_upper_bound": false, "trend": {"state": trend, "text": "falls behind by 3 s a minute"}});
         assert_eq!(reader("g", "Empty", &lag(0, "caught_up")), None);
-        assert_eq!(reader("g", "Stable", &lag(5, "keeps_up")), None);
+        assert_eq!(reader("g", "Stable", &lag(5, "keeping_up")), None);
         assert!(
             reader("g", "Empty", &lag(5, "steady")).expect("told")["text"]
                 .as_str()

@@ -170,7 +170,7 @@ pub(crate) async fn redrive(service: &Service, ctx: &UserContext, topic: &str, b
             Err(failure) => (Value::Null, Some(failure.message())),
         };
         results.push(
-            json!({"partition": position.0, "offset": response::json_integer(position.1), "to": to, "why_not": reason}),
+            json!({"partition": position.0, "offset": response::json_integer(position.1), "to": to, "error_message": reason}),
         );
     }
     Ok(ok(&json!({"records": results, "sent": sent})))

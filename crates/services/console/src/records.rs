@@ -133,14 +133,14 @@ fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &Re
         let editable = raw
             .and_then(|raw| editing::to_editable_json(&mut renderer.reader.borrow_mut(), raw, header(record, schema)));
         if let Some(editable) = editable {
-            rendered["edit"] = json!({"text": editable.text, "is_whole": editable.is_lossless});
+            rendered["edit"] = json!({"text": editable.text, "is_lossless": editable.is_lossless});
         }
         rendered
     };
     let headers = renderer.headers(record);
     let origin = dead_letters::origin(&headers).map(|origin| {
         json!({
-            "by": origin.framework, "topic": origin.topic, "partition": origin.partition,
+            "framework": origin.framework, "topic": origin.topic, "partition": origin.partition,
             "offset": origin.offset.map(response::json_integer), "reason": origin.reason,
         })
     });

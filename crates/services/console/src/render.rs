@@ -55,7 +55,7 @@ impl<'a> DecodedField<'a> {
             "integer" => Cow::Owned(integer(&self.bytes).unwrap_or_default().to_string()),
             _ => utf8_prefix(&self.bytes, bytes_max),
         };
-        json!({"format": format, "text": text, "bytes": self.bytes.len(), "is_cut": self.bytes.len() > bytes_max})
+        json!({"format": format, "text": text, "bytes": self.bytes.len(), "is_truncated": self.bytes.len() > bytes_max})
     }
 
     /// Returns the full view, including the `raw` bytes in base64 if they are given.
@@ -219,7 +219,7 @@ impl RecordRenderer<'_> {
             "key": key.map(|part| part.preview()),
             "value": value.as_ref().map(DecodedField::preview),
             "kind": value.as_ref().and_then(payload_label),
-            "is_letter": record.headers().next().is_some() && dead_letters::origin(&self.headers(record)).is_some(),
+            "is_dead_letter": record.headers().next().is_some() && dead_letters::origin(&self.headers(record)).is_some(),
             "headers": record.headers().count(),
             "bytes": record.size(),
         })
@@ -265,7 +265,7 @@ mod tests {
         let text = "\u{eb}".repeat(1_000);
         let view = part(text.as_bytes()).preview();
         assert_eq!(view["text"].as_str().map(str::len), Some(600));
-        assert_eq!((view["bytes"].as_u64(), view["is_cut"].as_bool()), (Some(2_000), Some(true)));
+        assert_eq!((view["bytes"].as_u64(), view["is_truncated"].as_bool()), (Some(2_000), Some(true)));
         let odd = format!("a{text}");
         assert!(!part(odd.as_bytes()).preview()["text"].as_str().expect("text").contains('\u{fffd}'));
     }

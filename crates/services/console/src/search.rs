@@ -65,7 +65,7 @@ impl SearchProgress {
 
     fn json(&self) -> Value {
         let millis = u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
-        json!({"offsets": self.read, "of": self.total_offsets, "bytes": self.bytes, "ms": millis})
+        json!({"offsets": self.read, "total_offsets": self.total_offsets, "bytes": self.bytes, "ms": millis})
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn handle_search(
         match searched {
             Ok(()) => {}
             Err(SearchAbort::Disconnected) => tracing::debug!(topic, "search canceled by the client"),
-            Err(SearchAbort::Failed(failure)) => drop(send_line(&lines, &json!({"trouble": failure.message()})).await),
+            Err(SearchAbort::Failed(failure)) => drop(send_line(&lines, &json!({"error_message": failure.message()})).await),
         }
     });
     Ok(Response { status: 200, content_type: Some(NDJSON_CONTENT_TYPE.to_owned()), body }.into())
@@ -225,7 +225,7 @@ impl Search<'_> {
             }
         }
         if let Some(decode_error) = decode_error {
-            send_line(self.output, &json!({"trouble": decode_error})).await?;
+            send_line(self.output, &json!({"error_message": decode_error})).await?;
         }
         if records.next_offset() >= state.window.end {
             self.progress.read += state.window.end - state.window.start;
@@ -322,7 +322,7 @@ async fn tail(
             // Check the cluster, so that the client can distinguish an idle topic from unreachable brokers.
             match ctx.admin.describe_topic(topic).await {
                 Ok(_) => send_line(lines, &json!({"following": partitions.len()})).await?,
-                Err(error) => send_line(lines, &json!({"trouble": error.to_string()})).await?,
+                Err(error) => send_line(lines, &json!({"error_message": error.to_string()})).await?,
             }
             continue;
         };

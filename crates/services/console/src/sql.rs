@@ -57,7 +57,7 @@ pub(crate) fn execute(
         let last = tokio::select! {
             result = answering => match result {
                 Ok(()) => json!({"end": {}}),
-                Err(error) => json!({"trouble": error.to_string()}),
+                Err(error) => json!({"error_message": error.to_string()}),
             },
             // A streaming query may produce no row whose write would reveal the disconnect.
             () = lines.closed() => return,

@@ -19,7 +19,7 @@ pub(crate) async fn list(ctx: &UserContext) -> HandlerResult {
         json!([topic.name, topic.partitions.len(), replicas, topic.internal, under_replicated, leaderless])
     };
     let topics: Vec<Value> = ctx.admin.list_topics().await?.iter().map(row).collect();
-    let columns = ["name", "partitions", "replicas", "is_internal", "lacking_replicas", "without_leader"];
+    let columns = ["name", "partitions", "replicas", "is_internal", "under_replicated", "offline"];
     Ok(ok(&json!({"columns": columns, "topics": topics})))
 }
 
@@ -37,7 +37,7 @@ pub(crate) async fn get_offset_totals(ctx: &UserContext, query: &Query) -> Handl
         let sum = |select: fn(&(i64, i64)) -> i64| found.iter().flatten().map(|range| select(range)).sum::<i64>();
         let total = match found.iter().any(Option::is_none) {
             true => Value::Null,
-            false => json!({"begin": sum(|range| range.0), "end": sum(|range| range.1)}),
+            false => json!({"start": sum(|range| range.0), "end": sum(|range| range.1)}),
         };
         (topic.name.clone(), total)
     });
@@ -80,7 +80,7 @@ pub(crate) async fn get_sizes(ctx: &UserContext) -> HandlerResult {
         .iter()
         .map(|(topic, bytes)| (topic.clone(), json!([once.get(topic.as_str()).copied().unwrap_or(0), bytes])));
     Ok(ok(
-        &json!({"columns": ["one_copy", "all_replicas"], "topics": sizes.collect::<Map<_, _>>(), "silent_brokers": unresponsive}),
+        &json!({"columns": ["single_replica", "all_replicas"], "topics": sizes.collect::<Map<_, _>>(), "unresponsive_brokers": unresponsive}),
     ))
 }
 
@@ -95,7 +95,7 @@ pub(crate) async fn get_topic(service: &Service, ctx: &UserContext, name: &str) 
             "leader": (one.leader >= 0).then_some(one.leader),
             "replicas": one.replicas,
             "in_sync": one.isr,
-            "begin": range.map(|range| response::json_integer(range.0)),
+            "start": range.map(|range| response::json_integer(range.0)),
             "end": range.map(|range| response::json_integer(range.1)),
         })
     };

@@ -76,7 +76,7 @@ fn parse() -> Result<Args, String> {
             "--control" => args.control = Some(words.next().ok_or("--control needs a name")?),
             "--nodes" => args.nodes = number()?,
             "--roles" => args.split_roles = true,
-            "--tiers" => args.tiered_storage = true,
+            "--tiered-storage" => args.tiered_storage = true,
             "--streams" => args.streams = true,
             "--controls" => args.controls = true,
             "--no-shrink" => args.no_shrink = true,
@@ -87,13 +87,13 @@ fn parse() -> Result<Args, String> {
                 telemetry::init_logs(telemetry::LogFormat::Text, &levels);
             }
             _ => {
-                let usage = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--roles | [--nodes N] [--tiers | --streams]] [--all] [--disk-errors] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
+                let usage = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
                 return Err(format!("`{word}` is not known; {usage}"));
             }
         }
     }
     if args.split_roles && (args.nodes > 1 || args.tiered_storage || args.streams || args.controls) {
-        return Err("--roles has clusters of its own: leave out --nodes, --tiers, --streams and --controls".to_owned());
+        return Err("--roles has clusters of its own: leave out --nodes, --tiered-storage, --streams and --controls".to_owned());
     }
     Ok(args)
 }

@@ -175,7 +175,7 @@ fn invariants_hold_with_tiered_storage() {
     for seed in 0..TIERED_SEEDS {
         let outcome = run(&Options::tiered(seed, STEPS, 1));
         if let Some(violation) = outcome.violation {
-            panic!("{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --tiers --seed {seed}", outcome.trace);
+            panic!("{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --tiered-storage --seed {seed}", outcome.trace);
         }
         seen.add(&outcome.counts);
     }

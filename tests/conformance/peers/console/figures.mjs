@@ -143,7 +143,7 @@ async function memory(browser) {
 async function search(node, query) {
   const text = await (await fetch(`${node.base}/api/topics/load/records?${new URLSearchParams(query)}`)).text();
   const { end } = JSON.parse(text.trim().split("\n").at(-1));
-  if (!end || end.offsets !== end.of) throw new Error(`a search ended early: ${text.slice(-300)}`);
+  if (!end || end.offsets !== end.total_offsets) throw new Error(`a search ended early: ${text.slice(-300)}`);
   return end.bytes / end.ms / 1e6;
 }
 

@@ -410,7 +410,7 @@ fn check_token_command(setup: &SecureNodeSetup, config: &str) -> Result<(), Test
     let by_token = path.display().to_string();
     let topics = run_tool(&["topic", "list"], &by_token)?;
     ensure(topics.stdout_text().contains("logins"), || format!("with a token of our own: {}", topics.stderr))?;
-    for words in [&["token", "renew", id, "--for", "2h"][..], &["token", "list"], &["token", "end", id]] {
+    for words in [&["token", "renew", id, "--for", "2h"][..], &["token", "list"], &["token", "expire", id]] {
         let output = run_tool(words, config)?;
         ensure(output.stdout_text().contains(id), || format!("{words:?}: {}{}", output.stdout_text(), output.stderr))?;
     }

@@ -151,7 +151,7 @@ fn check_unclean_election(cli: &Cli, lines: &[String]) -> Result<(), TestError> 
 /// Returns the reason that `cluster describe` gives for an under-replicated partition.
 fn under_replicated_reason<'t>(report: &'t Value, partition: &str) -> Option<&'t str> {
     let listed = report["under_replicated"]["partitions"].as_array()?;
-    listed.iter().find(|one| one["partition"] == partition)?["why"].as_str()
+    listed.iter().find(|one| one["partition"] == partition)?["reason"].as_str()
 }
 
 fn ids(list: &Value) -> Vec<i64> {

@@ -1,4 +1,4 @@
-//! Tests the console's pages in Chromium against a real node. `THALWEG_CONSOLE_PICTURES` sets a directory for the
+//! Tests the console's pages in Chromium against a real node. `THALWEG_CONSOLE_SCREENSHOTS` sets a directory for the
 //! guide's screenshots.
 
 use super::commands::binary;
@@ -46,7 +46,7 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
     let mut command = Command::new("node");
     let consoles = [&console, &standalone, &secured, &several].map(|address| format!("http://{address}"));
     command.arg(script).args(consoles).arg(&issuer);
-    command.args(std::env::var_os("THALWEG_CONSOLE_PICTURES"));
+    command.args(std::env::var_os("THALWEG_CONSOLE_SCREENSHOTS"));
     let browser = ChildProcess::start(&mut command, &context.path("browser.log"))?;
     let reached = |expected: &str| {
         let line = |line: &str| (line == expected || line == "failed").then(|| line == expected);

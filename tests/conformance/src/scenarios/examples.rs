@@ -39,7 +39,7 @@ const EXPECTED_FAILURES: [(&str, &str); 12] = [
     ("thalweg token list", UNAUTHENTICATED_ERROR),
     ("thalweg token list --owner alice", UNAUTHENTICATED_ERROR),
     ("thalweg token renew 6rhYFzCBSuSLQh4KGWsYhQ --for 12h", UNAUTHENTICATED_ERROR),
-    ("thalweg token end 6rhYFzCBSuSLQh4KGWsYhQ", UNAUTHENTICATED_ERROR),
+    ("thalweg token expire 6rhYFzCBSuSLQh4KGWsYhQ", UNAUTHENTICATED_ERROR),
 ];
 
 /// A working directory and environment with `thalweg` on the `PATH`.

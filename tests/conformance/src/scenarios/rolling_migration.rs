@@ -149,9 +149,9 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
     if kills.is_some() {
         cluster.restart_all(&cli)?;
         cluster.follow_migration_steps(&cli, &[], BrokerKind::Thalweg, first.len())?;
-        cluster.follow_migration_steps(&cli, &["--back"], BrokerKind::Kafka, first.len())?;
+        cluster.follow_migration_steps(&cli, &["--rollback"], BrokerKind::Kafka, first.len())?;
     } else {
-        cluster.follow_migration_steps(&cli, &["--back"], BrokerKind::Kafka, 1)?;
+        cluster.follow_migration_steps(&cli, &["--rollback"], BrokerKind::Kafka, 1)?;
         cluster.follow_migration_steps(&cli, &[], BrokerKind::Thalweg, 1)?;
     }
     for kill in 0..kills.unwrap_or(0) {

@@ -248,7 +248,7 @@ fn forward(mut client: TcpStream, port: u16, injected: ConnectionFault) -> std::
     }
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
     let (mut responses, mut back) = (server.try_clone()?, client.try_clone()?);
-    let answering = std::thread::Builder::new().name("answers".to_owned()).spawn(move || {
+    let answering = std::thread::Builder::new().name("responses".to_owned()).spawn(move || {
         let _ended = std::io::copy(&mut responses, &mut back);
         back.shutdown(Shutdown::Both)
     })?;

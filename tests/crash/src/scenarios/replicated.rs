@@ -32,7 +32,7 @@ pub(super) fn kills(context: &ScenarioContext<'_>, options: &Options) -> Result<
     run_fault_series(context, options, NodeIsolation::Process, &[NodeFault::Kill], 2)
 }
 
-/// Restarts nodes cleanly. Checks I1, I5, I6 and I12. With `--older`, three restarts upgrade the nodes and three more
+/// Restarts nodes cleanly. Checks I1, I5, I6 and I12. With `--old-binary`, three restarts upgrade the nodes and three more
 /// downgrade them.
 pub(super) fn restarts(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(

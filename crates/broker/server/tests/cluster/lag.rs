@@ -310,7 +310,7 @@ async fn lag_counts_only_readable_records() {
         assert_eq!(members, Some(if ["live", "streams"].contains(group) { 1.0 } else { 0.0 }), "{group}");
     }
     let state = async |group: &str| world.report(group, "").await["partitions"][0]["state"].clone();
-    assert_eq!((state("ahead").await, state("reset").await), ("past_end".into(), "reader_decides".into()));
+    assert_eq!((state("ahead").await, state("reset").await), ("past_end".into(), "negative_offset".into()));
     assert_eq!(world.report("some", "").await["partitions"][2]["state"], "nothing_committed");
     // ListGroups reports the last minute's sample.
     wait_until("all groups are sampled", async || {

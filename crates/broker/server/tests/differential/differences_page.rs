@@ -13,19 +13,19 @@ use std::path::PathBuf;
 const SECTION_HEADING: &str = "## Requests\n";
 /// Instructions for regenerating the page.
 const RENEW: &str = "write it again with `cargo xtask diff`, or where no Kafka can be had with \
-    `THALWEG_DIFFERENTIAL_RENEW=1 cargo test -p thalweg-server --test differential`, and read what has changed";
+    `THALWEG_DIFFERENTIAL_UPDATE=1 cargo test -p thalweg-server --test differential`, and read what has changed";
 
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/book/differences.md")
 }
 
-/// Checks the committed page, or rewrites it if `THALWEG_DIFFERENTIAL_RENEW` is set.
+/// Checks the committed page, or rewrites it if `THALWEG_DIFFERENTIAL_UPDATE` is set.
 pub(crate) fn check(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &AdvertisedApis) {
     let current = std::fs::read_to_string(path()).expect("the page is there");
     let expected =
         regenerate(&current, &kafka.lines, &ours.lines, we_serve).expect("the page has a part about requests");
     let expected = expected + &response_details::page(&kafka.details, &ours.details);
-    if std::env::var_os("THALWEG_DIFFERENTIAL_RENEW").is_some() {
+    if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
         std::fs::write(path(), expected).expect("the page is written");
         return;
     }

@@ -153,7 +153,7 @@ fn every_api_and_version_responds_as_kafka_does() {
         Ok(address) => query(&address),
         Err(_) => query(&node::ThalwegTestNode::start("differential").address()),
     };
-    if std::env::var_os("THALWEG_DIFFERENTIAL_RENEW").is_some() {
+    if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
         pinned::renew(&compare(&kafka.lines, &ours.lines).expected);
     }
     assert_compatible(&kafka, &ours);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 const HEADER: &str = "# What Thalweg answers where it differs from Kafka on purpose; written by \
-    `THALWEG_DIFFERENTIAL_RENEW=1 cargo test -p thalweg-server --test differential`, and read by who renews it.\n";
+    `THALWEG_DIFFERENTIAL_UPDATE=1 cargo test -p thalweg-server --test differential`, and read by who renews it.\n";
 
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/differential/thalweg.txt")

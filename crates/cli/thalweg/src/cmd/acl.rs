@@ -26,7 +26,7 @@ pub(crate) enum AclCommand {
         #[arg(long)]
         user: Option<String>,
         #[command(flatten)]
-        of: ResourceArgs,
+        resources: ResourceArgs,
         #[command(flatten)]
         connection: Connection,
     },
@@ -50,9 +50,9 @@ pub(crate) enum AclCommand {
         user: String,
         /// Operations, or a role [default: all]
         #[arg(value_delimiter = ',')]
-        what: Vec<PermissionArg>,
+        operations: Vec<PermissionArg>,
         #[command(flatten)]
-        of: ResourceArgs,
+        resources: ResourceArgs,
         #[command(flatten)]
         connection: Connection,
     },
@@ -62,9 +62,9 @@ pub(crate) enum AclCommand {
         /// The user
         user: String,
         /// The operation
-        what: PermissionArg,
+        operation: PermissionArg,
         #[command(flatten)]
-        of: ResourceArgs,
+        resources: ResourceArgs,
         /// Address of the user's client [default: this machine]
         #[arg(long, value_name = "ADDRESS")]
         host: Option<std::net::IpAddr>,
@@ -85,9 +85,9 @@ pub(crate) struct Change {
     user: String,
     /// Operations, such as read,describe, or a role: consume, produce, observe, own, operate
     #[arg(value_delimiter = ',', required = true)]
-    what: Vec<PermissionArg>,
+    operations: Vec<PermissionArg>,
     #[command(flatten)]
-    of: ResourceArgs,
+    resources: ResourceArgs,
     /// Only from this address or CIDR range
     #[arg(long, value_name = "ADDRESS[/BITS]", default_value = "*")]
     host: String,
@@ -149,16 +149,16 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
     }
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        AclCommand::List { user, of: resources, .. } => {
+        AclCommand::List { user, resources, .. } => {
             let acls = admin.acls(&Filter::MATCH_ALL).await?;
             list(acls, user.as_deref().map(principal).as_deref(), &resources.resources(), format)
         }
         AclCommand::Allow(change) => add(&admin, change, Permission::Allow).await,
         AclCommand::Deny(change) => add(&admin, change, Permission::Deny).await,
-        AclCommand::Remove { user, what: permissions, of: resources, .. } => {
+        AclCommand::Remove { user, operations: permissions, resources, .. } => {
             remove(&admin, &principal(&user), &permissions, &resources.resources(), format).await
         }
-        AclCommand::Why { user, what: permissions, of: resources, host, .. } => {
+        AclCommand::Why { user, operation: permissions, resources, host, .. } => {
             why::explain(&admin, &principal(&user), permissions, &resources.resources(), host, format).await
         }
         AclCommand::Roles { .. } => Ok(()),
@@ -171,7 +171,7 @@ fn principal(user: &str) -> String {
 }
 
 async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<(), Failure> {
-    let Change { user, what: permissions, of: resources, host, connection } = change;
+    let Change { user, operations: permissions, resources, host, connection } = change;
     let principal = principal(&user);
     let mut acls = BTreeSet::new();
     for (resource_type, name, pattern) in require_resources(resources.resources())? {
@@ -293,5 +293,5 @@ fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], fo
             vec![principal.into(), permission.to_string(), permissions, resource, host.into()]
         })
         .collect();
-    output::table(&["PRINCIPAL", "", "WHAT", "RESOURCE", "HOST"], &rows)
+    output::table(&["PRINCIPAL", "", "OPERATIONS", "RESOURCE", "HOST"], &rows)
 }

@@ -40,7 +40,7 @@ pub(crate) enum BenchCommand {
         #[arg(long, short, alias = "throughput", value_parser = clap::value_parser!(u64).range(1..))]
         rate: Option<u64>,
         #[command(flatten)]
-        sending: ProducerArgs,
+        producer_args: ProducerArgs,
         #[command(flatten)]
         connection: Connection,
     },
@@ -96,9 +96,9 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
     let (format, timeout) = (command.connection().output, command.connection().timeout());
     let client = command.connection().connect().await?;
     let result = match command {
-        BenchCommand::Produce { topic, records, size, rate, sending, .. } => {
+        BenchCommand::Produce { topic, records, size, rate, producer_args, .. } => {
             let load = produce::Load { topic: &topic, records, size, rate };
-            produce::run(client, &load, sending.producer_options(BATCH_BYTES, timeout)?).await?
+            produce::run(client, &load, producer_args.producer_options(BATCH_BYTES, timeout)?).await?
         }
         BenchCommand::Consume { topic, records, .. } => consume::run(client, &topic, records, timeout).await?,
         BenchCommand::Latency { topic, records, size, .. } => round_trip::run(client, &topic, records, size).await?,
@@ -119,7 +119,7 @@ fn print_result(result: &BenchResult, format: Format) -> Result<(), Failure> {
         return output::json(&json!({
             "records": records, "bytes": bytes, "seconds": seconds, "records_per_second": records_per_second,
             "bytes_per_second": bytes_per_second, "latency_ms": shares, "latency_ms_mean": mean,
-            "latency_ms_longest": longest,
+            "latency_ms_max": longest,
         }));
     }
     output::print_line(format_args!(

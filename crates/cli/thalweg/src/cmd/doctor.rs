@@ -149,7 +149,7 @@ fn print_findings(findings: &[Finding], format: Format) -> Result<(), Failure> {
         let severity = if *severity == FindingSeverity::Error { "error" } else { "warning" };
         match format {
             Format::Json => {
-                output::json(&json!({"weight": severity, "about": subject, "cause": cause, "cure": fix}))?;
+                output::json(&json!({"severity": severity, "subject": subject, "cause": cause, "fix": fix}))?;
             }
             Format::Text => {
                 output::print_line(format_args!(

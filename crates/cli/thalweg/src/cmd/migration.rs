@@ -28,27 +28,27 @@ pub(crate) struct MigrationArgs {
     check: bool,
     /// Migrate back to Apache Kafka
     #[arg(long)]
-    back: bool,
+    rollback: bool,
     /// Proceed even if topics with too few replicas, or the controllers, will be unavailable while a node is replaced
     #[arg(long)]
-    with_pauses: bool,
+    allow_downtime: bool,
     #[command(flatten)]
     pub(crate) connection: Connection,
 }
 
 pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
     let (format, target) =
-        (command.connection.output, if command.back { NodeImplementation::Kafka } else { NodeImplementation::Thalweg });
+        (command.connection.output, if command.rollback { NodeImplementation::Kafka } else { NodeImplementation::Thalweg });
     let admin = Admin::new(command.connection.connect().await?);
     let mut inventory = ClusterInventory::collect(&admin).await?;
     let Some(mut next) = inventory.next(target).cloned() else { return print_completed(&inventory, target, format) };
-    let failures = preflight::find(&inventory, target, command.with_pauses);
+    let failures = preflight::find(&inventory, target, command.allow_downtime);
     if !failures.is_empty() {
         return Err(report_preflight_failures(&failures, format)?);
     }
     if command.check {
         return match format {
-            Format::Json => output::json(&json!({"obstacles": []})),
+            Format::Json => output::json(&json!({"failed_checks": []})),
             Format::Text => output::print_line(format_args!(
                 "all preflight checks passed; run `thalweg migrate` to start the migration"
             )),
@@ -81,7 +81,7 @@ fn print_completed(inventory: &ClusterInventory, target: NodeImplementation, for
 fn report_preflight_failures(failures: &[PreflightFailure], format: Format) -> Result<Failure, Failure> {
     for PreflightFailure { subject, reason, fix } in failures {
         match format {
-            Format::Json => output::json(&json!({"about": subject, "why": reason, "cure": fix}))?,
+            Format::Json => output::json(&json!({"subject": subject, "reason": reason, "fix": fix}))?,
             Format::Text => {
                 output::print_line(format_args!("{}: {}", output::sanitize(subject), output::sanitize(reason)))?;
                 output::print_line(format_args!("  {}", output::sanitize(fix)))?;

@@ -66,7 +66,7 @@ pub(crate) struct Produce {
     #[command(flatten)]
     encoding: EncodeArgs,
     #[command(flatten)]
-    sending: ProducerArgs,
+    producer_args: ProducerArgs,
     /// An empty value becomes a tombstone (with --key-separator)
     #[arg(long)]
     tombstones: bool,
@@ -113,7 +113,7 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
     if command.input == InputFormat::Text && command.partition == Some(TargetPartition::FromInput) {
         return Err(Failure::msg("keeping each record's original partition requires --input json"));
     }
-    let options = command.sending.producer_options(BATCH_BYTES, command.connection.timeout())?;
+    let options = command.producer_args.producer_options(BATCH_BYTES, command.connection.timeout())?;
     let client = command.connection.connect().await?;
     let options = ProducerOptions { transactional: command.transaction.then(transactional), ..options };
     let encoder = command.encoding.build(&client, &command.topic).await?;

@@ -29,7 +29,7 @@ pub(crate) enum QuotaCommand {
     ))]
     Set {
         #[command(flatten)]
-        of: QuotaEntityArgs,
+        entity: QuotaEntityArgs,
         /// Quotas to set, as per-second rates
         #[arg(value_name = "NAME=VALUE", value_parser = parse_name_number)]
         set: Vec<(String, f64)>,
@@ -83,7 +83,7 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
     let admin = Admin::new(command.connection().connect().await?);
     match command {
         QuotaCommand::List { .. } => list(&admin, format).await,
-        QuotaCommand::Set { of: entity_spec, set, unset, .. } => {
+        QuotaCommand::Set { entity: entity_spec, set, unset, .. } => {
             let set = set.into_iter().map(|(name, value)| (name, Some(value)));
             let changes: BTreeMap<String, Option<f64>> =
                 set.chain(unset.into_iter().map(|name| (name, None))).collect();
@@ -113,7 +113,7 @@ async fn list(admin: &Admin, format: Format) -> Result<(), Failure> {
         return quotas.iter().try_for_each(|(entity, values)| {
             let entity_spec: Map<String, Value> =
                 entity.iter().map(|(kind, name)| (kind.clone(), json!(name))).collect();
-            output::json(&json!({ "of": entity_spec, "quotas": values }))
+            output::json(&json!({ "entity": entity_spec, "quotas": values }))
         });
     }
     if quotas.is_empty() {
@@ -123,5 +123,5 @@ async fn list(admin: &Admin, format: Format) -> Result<(), Failure> {
     let rows = quotas.iter().flat_map(|(entity, values)| {
         values.iter().map(|(name, value)| vec![format_entity(entity), name.clone(), value.to_string()])
     });
-    output::table(&["OF", "QUOTA", "A SECOND"], &rows.collect::<Vec<_>>())
+    output::table(&["ENTITY", "QUOTA", "A SECOND"], &rows.collect::<Vec<_>>())
 }

@@ -52,8 +52,8 @@ pub(crate) enum Token {
         connection: Connection,
     },
     /// Expire a token immediately, closing connections authenticated with it
-    #[command(aliases = ["expire", "delete", "revoke"], after_help = examples!("thalweg token end 6rhYFzCBSuSLQh4KGWsYhQ"))]
-    End {
+    #[command(aliases = ["delete", "revoke"], after_help = examples!("thalweg token expire 6rhYFzCBSuSLQh4KGWsYhQ"))]
+    Expire {
         /// The token ID
         id: String,
         #[command(flatten)]
@@ -72,7 +72,7 @@ impl Token {
             Token::Create { connection, .. }
             | Token::List { connection, .. }
             | Token::Renew { connection, .. }
-            | Token::End { connection, .. } => connection,
+            | Token::Expire { connection, .. } => connection,
         }
     }
 }
@@ -92,7 +92,7 @@ pub(crate) async fn run(command: Token) -> Result<(), Failure> {
                 Format::Text => output::print_line(format_args!("token {id} is valid until {until}")),
             }
         }
-        Token::End { id, .. } => {
+        Token::Expire { id, .. } => {
             admin.end_token(&find(&admin, &id).await?.hmac).await?;
             match format {
                 Format::Json => output::json(&json!({ "ended": id })),
@@ -128,7 +128,7 @@ fn as_json(token: &DelegationToken) -> Value {
         "renewers": token.renewers,
         "issued": format_millis(token.issue_timestamp_ms),
         "expires": format_millis(token.expiry_timestamp_ms),
-        "ends": format_millis(token.max_timestamp_ms),
+        "max_expiry": format_millis(token.max_timestamp_ms),
     })
 }
 
@@ -147,7 +147,7 @@ async fn list(admin: &Admin, owners: &[String], format: Format) -> Result<(), Fa
         [&[token.id.clone(), token.owner.clone(), token.requester.clone(), renewers][..], &times].concat()
     };
     let rows: Vec<Vec<String>> = tokens.iter().map(row).collect();
-    output::table(&["ID", "OWNER", "MADE BY", "RENEWERS", "GOOD UNTIL", "ENDS"], &rows)
+    output::table(&["ID", "OWNER", "MADE BY", "RENEWERS", "GOOD UNTIL", "MAX EXPIRY"], &rows)
 }
 
 async fn find(admin: &Admin, id: &str) -> Result<DelegationToken, Failure> {

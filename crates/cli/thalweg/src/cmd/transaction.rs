@@ -58,7 +58,7 @@ pub(crate) enum Transaction {
     /// consumers forever
     #[command(alias = "find-hanging", after_help = examples!(
         "thalweg transaction hanging",
-        "thalweg transaction hanging --topic rides --older 1h --abort",
+        "thalweg transaction hanging --topic rides --older-than 1h --abort",
     ))]
     Hanging {
         /// Only this topic
@@ -66,7 +66,7 @@ pub(crate) enum Transaction {
         topic: Option<String>,
         /// Only transactions with no writes for this long
         #[arg(long, default_value = "20m", value_name = "DURATION", value_parser = duration)]
-        older: i64,
+        older_than: i64,
         /// Abort the transactions found
         #[arg(long)]
         abort: bool,
@@ -116,8 +116,8 @@ pub(crate) async fn run(command: Transaction) -> Result<(), Failure> {
         Transaction::Describe { id, .. } => describe(&admin, &id, format).await,
         Transaction::Terminate { id, .. } => terminate(&admin, &id, format).await,
         Transaction::Producers { topic, partition, .. } => producers(&admin, &topic, partition, format).await,
-        Transaction::Hanging { topic, older, abort, .. } => {
-            find_hanging(&admin, topic.as_deref(), older, abort, format).await
+        Transaction::Hanging { topic, older_than, abort, .. } => {
+            find_hanging(&admin, topic.as_deref(), older_than, abort, format).await
         }
     }
 }
@@ -162,7 +162,7 @@ async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure
         return output::json(&json!({
             "transactional_id": id, "state": known.state, "producer_id": known.producer_id,
             "producer_epoch": known.producer_epoch, "coordinator": known.coordinator, "timeout_ms": known.timeout_ms,
-            "began_ms": started_ms, "partitions": known.partitions.iter().map(partition).collect::<Vec<Value>>(),
+            "started_ms": started_ms, "partitions": known.partitions.iter().map(partition).collect::<Vec<Value>>(),
         }));
     }
     output::print_line(format_args!("transactional id  {}", output::sanitize(id)))?;

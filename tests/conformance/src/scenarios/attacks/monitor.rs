@@ -48,7 +48,7 @@ impl NodeUnderAttack {
         round_trip(&mut stream, 0)?;
         let (stop, round_trips) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (stop_flag, done) = (Arc::clone(&stop), Arc::clone(&round_trips));
-        let canary_client = std::thread::Builder::new().name("honest".to_owned());
+        let canary_client = std::thread::Builder::new().name("canary".to_owned());
         let pid = node.child.pid();
         let canary_client = canary_client
             .spawn(move || run_canary_client(&mut stream, pid, &stop_flag, &done))

@@ -144,11 +144,11 @@ pub(super) fn print_roles(format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         return ROLES
             .iter()
-            .try_for_each(|role| output::json(&json!({ "role": role.name, "rights": permissions(role) })));
+            .try_for_each(|role| output::json(&json!({ "role": role.name, "permissions": permissions(role) })));
     }
     let rows: Vec<Vec<String>> =
         ROLES.iter().map(|role| vec![role.name.to_owned(), role.description.to_owned(), permissions(role)]).collect();
-    output::table(&["ROLE", "TO", "RIGHTS"], &rows)
+    output::table(&["ROLE", "PURPOSE", "PERMISSIONS"], &rows)
 }
 
 #[cfg(test)]

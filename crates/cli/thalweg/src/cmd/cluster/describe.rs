@@ -194,9 +194,9 @@ fn under_replicated(health: &ClusterHealth) -> Vec<&HealthProblem> {
 fn under_replicated_as_json(health: &ClusterHealth) -> Value {
     let faults = under_replicated(health);
     let to_json =
-        |problem: &&HealthProblem| json!({"partition": problem.subject, "why": problem.reason, "cure": problem.fix});
+        |problem: &&HealthProblem| json!({"partition": problem.subject, "reason": problem.reason, "fix": problem.fix});
     let listed: Vec<_> = faults.iter().take(MAX_LISTED_PARTITIONS).map(to_json).collect();
-    json!({"count": faults.len(), "of": health.partitions, "partitions": listed})
+    json!({"count": faults.len(), "total": health.partitions, "partitions": listed})
 }
 
 /// Prints under-replicated partitions. Brokers omit topics that the user may not describe, so the summary states how
@@ -212,7 +212,7 @@ fn print_under_replicated(health: &ClusterHealth) -> Result<(), Failure> {
         .take(MAX_LISTED_PARTITIONS)
         .map(|problem| vec![problem.subject.clone(), problem.reason.clone()])
         .collect();
-    output::table(&["PARTITION", "WHY"], &rows)?;
+    output::table(&["PARTITION", "REASON"], &rows)?;
     match faults.len() - rows.len() {
         0 => Ok(()),
         more => output::print_line(format_args!(

@@ -16,10 +16,10 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         let problems_json: Vec<_> = problems
             .iter()
-            .map(|problem| json!({"about": problem.subject, "why": problem.reason, "cure": problem.fix}))
+            .map(|problem| json!({"subject": problem.subject, "reason": problem.reason, "fix": problem.fix}))
             .collect();
         output::json(
-            &json!({"healthy": problems.is_empty(), "brokers": brokers, "partitions": partitions, "faults": problems_json}),
+            &json!({"healthy": problems.is_empty(), "brokers": brokers, "partitions": partitions, "problems": problems_json}),
         )?;
     } else if problems.is_empty() {
         return output::print_line(format_args!("healthy: {summary}"));
@@ -29,7 +29,7 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
             .take(MAX_LISTED_PARTITIONS)
             .map(|problem| vec![problem.subject.clone(), problem.reason.clone()])
             .collect();
-        output::table(&["WHAT", "WHY"], &rows)?;
+        output::table(&["RESOURCE", "REASON"], &rows)?;
     }
     match problems.len() {
         0 => Ok(()),

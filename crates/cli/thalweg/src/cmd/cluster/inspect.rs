@@ -35,11 +35,11 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
     if format == Format::Json {
         return Ok(());
     }
-    output::table(&["BROKER", "LOG DIR", "STATE", "REPLICAS", "THEIR SIZE", "FREE", "OF"], &dirs)?;
+    output::table(&["BROKER", "LOG DIR", "STATE", "REPLICAS", "THEIR SIZE", "FREE", "TOTAL"], &dirs)?;
     if replicas {
         output::print_line("")?;
         rows.sort();
-        output::table(&["BROKER", "TOPIC", "PARTITION", "SIZE", "BEHIND"], &rows)?;
+        output::table(&["BROKER", "TOPIC", "PARTITION", "SIZE", "LAG"], &rows)?;
     }
     Ok(())
 }
@@ -128,7 +128,7 @@ pub(super) async fn quorum(admin: &Admin, format: Format) -> Result<(), Failure>
         ]
     };
     let rows: Vec<_> = replicas.iter().map(row).collect();
-    output::table(&["NODE", "ROLE", "LOG END", "BEHIND", "LAST FETCH", "LAST CAUGHT UP"], &rows)
+    output::table(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP"], &rows)
 }
 
 /// Returns how many offsets a quorum replica is behind the leader.

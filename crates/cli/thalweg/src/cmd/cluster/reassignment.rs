@@ -119,7 +119,7 @@ pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: Format) 
     let row = |one: &client::Reassignment| {
         vec![one.topic.clone(), one.partition.to_string(), ids(&one.replicas), ids(&one.adding), ids(&one.removing)]
     };
-    output::table(&["TOPIC", "PARTITION", "REPLICAS", "COPYING", "LEAVING"], &moves.iter().map(row).collect::<Vec<_>>())
+    output::table(&["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING"], &moves.iter().map(row).collect::<Vec<_>>())
 }
 
 /// Elects leaders for one partition, one topic or all partitions.

@@ -134,7 +134,7 @@ fn count(rows: &mut [Row], report: &Value) {
             continue;
         };
         row.records = counted["records"].as_i64();
-        row.is_upper_bound = counted["at_most"] == true;
+        row.is_upper_bound = counted["is_upper_bound"] == true;
         row.open_txn_offsets = counted["in_transactions"].as_i64().unwrap_or(0);
         // The age from fetching the next record is more precise, but that record may not be consumable (such as a
         // transaction marker).
@@ -265,7 +265,7 @@ fn as_json(group: &GroupDescription, rows: &[Row], reason: bool) -> Result<Value
             "log_start": row.lag.log_start, "log_end": row.lag.log_end, "lag": row.records,
             "lag_seconds": row.seconds, "next": next, "deleted_unread": deleted(&row.lag),
             "has_leader": row.lag.next != NextRecord::Unreachable, "member": row.member,
-            "at_most": row.is_upper_bound, "in_transactions": row.open_txn_offsets,
+            "is_upper_bound": row.is_upper_bound, "in_transactions": row.open_txn_offsets,
         })
     };
     let mut value = json!({
@@ -330,8 +330,8 @@ mod tests {
         let mut rows = [row(Some(8), (0, 9), NextRecord::CaughtUp), row(None, (0, 9), NextRecord::CaughtUp)];
         rows[1].topic_partition.1 = 4;
         let report = json!({"partitions": [
-            {"topic": "t", "partition": 3, "records": 0, "at_most": false, "seconds": 0.0, "in_transactions": 2},
-            {"topic": "t", "partition": 4, "records": 7, "at_most": true, "seconds": 1.5, "in_transactions": 0},
+            {"topic": "t", "partition": 3, "records": 0, "is_upper_bound": false, "seconds": 0.0, "in_transactions": 2},
+            {"topic": "t", "partition": 4, "records": 7, "is_upper_bound": true, "seconds": 1.5, "in_transactions": 0},
         ]});
         assert_eq!(offset_row(&rows[0])[4], "1", "by offsets");
         count(&mut rows, &report);

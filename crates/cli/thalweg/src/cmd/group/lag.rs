@@ -111,10 +111,10 @@ fn summary_lines(group: &str, report: &Value) -> Vec<String> {
         let waits = waits.map(|seconds| format!(", the oldest waits for {seconds:.1} s")).unwrap_or_default();
         format!("{} records to read{waits}", output::format_thousands(records))
     };
-    let at_most = if report["at_most"] == true { "at most " } else { "" };
+    let at_most = if report["is_upper_bound"] == true { "at most " } else { "" };
     let trend = report["trend"]["text"].as_str().unwrap_or_default();
     let mut lines = vec![format!("group {}: {at_most}{}; {trend}", output::sanitize(group), format_lag(report))];
-    let held = &report["held_up_by"];
+    let held = &report["most_lagging"];
     if let Some(topic) = held["topic"].as_str() {
         let by =
             held["member"].as_str().map_or("which no member has".to_owned(), |member| format!("which {member} has"));
@@ -139,7 +139,7 @@ fn topic_rows(report: &Value) -> Vec<Vec<String>> {
     for one in report["partitions"].as_array().into_iter().flatten() {
         let sum = topics.entry(one["topic"].as_str().unwrap_or_default()).or_default();
         sum.records += one["records"].as_u64().unwrap_or(0);
-        sum.is_upper_bound |= one["at_most"] == true;
+        sum.is_upper_bound |= one["is_upper_bound"] == true;
         sum.seconds = one["seconds"].as_f64().into_iter().chain(sum.seconds).reduce(f64::max);
         for (sum, name) in sum.lost_and_in_txn.iter_mut().zip(["lost", "in_transactions"]) {
             *sum += one[name].as_u64().unwrap_or(0);
@@ -198,9 +198,9 @@ mod tests {
 
     fn report() -> Value {
         json!({
-            "records": 1_500, "at_most": false, "seconds": 12.5,
+            "records": 1_500, "is_upper_bound": false, "seconds": 12.5,
             "trend": {"text": "caught up in about 12 minutes"},
-            "held_up_by": {"topic": "rides", "partition": 1, "member": "m-1", "records": 1_400, "seconds": 12.5},
+            "most_lagging": {"topic": "rides", "partition": 1, "member": "m-1", "records": 1_400, "seconds": 12.5},
             "partitions": [
                 {"topic": "rides", "partition": 0, "records": 100, "seconds": 2.0, "lost": 30, "in_transactions": 0},
                 {"topic": "rides", "partition": 1, "records": 1_400, "seconds": 12.5, "lost": 0, "in_transactions": 0},

@@ -40,7 +40,7 @@ fn history_lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
 
 fn rebalance_lines(rebalance: &Value) -> Vec<String> {
     let number = |name: &str| rebalance[name].as_i64().unwrap_or(0);
-    let started = format_millis(number("began_ms"));
+    let started = format_millis(number("started_ms"));
     let mut lines = vec![String::new()];
     lines.push(match rebalance["took_ms"].as_u64() {
         Some(_) if rebalance["is_rebalance"] == false => {
@@ -60,7 +60,7 @@ fn rebalance_lines(rebalance: &Value) -> Vec<String> {
     for event in rebalance["events"].as_array().into_iter().flatten() {
         let at = format_millis(event["at_ms"].as_i64().unwrap_or(0));
         let clock = at.split_once('T').map_or("", |(_, clock)| clock);
-        lines.push(format!("  {clock}  {}", output::sanitize(event["what"].as_str().unwrap_or_default())));
+        lines.push(format!("  {clock}  {}", output::sanitize(event["description"].as_str().unwrap_or_default())));
     }
     push_omitted_count(&mut lines, number("events_dropped"), "events");
     for (topic, from, to, partitions) in group_moved_partitions(rebalance) {
@@ -113,13 +113,13 @@ mod tests {
 
     #[test]
     fn rebalance_history_is_formatted_newest_first() {
-        let json = r#"[{"began_ms":0,"ended_ms":20,"took_ms":20,"generation":3,"members":2,
-            "events":[{"at_ms":5,"what":"b joins"}],"events_dropped":2,
+        let json = r#"[{"started_ms":0,"ended_ms":20,"took_ms":20,"generation":3,"members":2,
+            "events":[{"at_ms":5,"description":"b joins"}],"events_dropped":2,
             "moves":[{"topic":"t","partition":1,"from":null,"to":"b"},{"topic":"t","partition":3,"from":"a","to":"b"},
             {"topic":"t","partition":2,"from":null,"to":"b"}],"moves_dropped":0},
-            {"began_ms":0,"ended_ms":null,"took_ms":null,"generation":-1,"members":0,"events":[],"events_dropped":0,"moves":[],
+            {"started_ms":0,"ended_ms":null,"took_ms":null,"generation":-1,"members":0,"events":[],"events_dropped":0,"moves":[],
             "moves_dropped":0},
-            {"began_ms":0,"ended_ms":0,"took_ms":0,"is_rebalance":false,"generation":3,"members":2,"events":[],"events_dropped":0,
+            {"started_ms":0,"ended_ms":0,"took_ms":0,"is_rebalance":false,"generation":3,"members":2,"events":[],"events_dropped":0,
             "moves":[],"moves_dropped":0}]"#;
         let actual = history_lines(&group(Some(json))).expect("is read");
         let expected = [
@@ -139,8 +139,8 @@ mod tests {
 
     #[test]
     fn control_characters_from_clients_are_escaped() {
-        let json = r#"[{"began_ms":0,"ended_ms":0,"took_ms":0,"generation":1,"members":1,"events":[{"at_ms":0,
-            "what":"b joins; its reason: \u001b[2J\n00:00:00.000Z  forged \u202eback"}],"events_dropped":0,
+        let json = r#"[{"started_ms":0,"ended_ms":0,"took_ms":0,"generation":1,"members":1,"events":[{"at_ms":0,
+            "description":"b joins; its reason: \u001b[2J\n00:00:00.000Z  forged \u202eback"}],"events_dropped":0,
             "moves":[{"topic":"t","partition":0,"from":null,"to":"b\r"}],"moves_dropped":0}]"#;
         let actual = history_lines(&group(Some(json))).expect("is read");
         let expected = r"  00:00:00.000Z  b joins; its reason: \u{1b}[2J\n00:00:00.000Z  forged \u{202e}back";

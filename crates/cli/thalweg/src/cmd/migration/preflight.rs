@@ -97,7 +97,7 @@ fn check_topic(topic: &Topic, brokers: &[i32]) -> Option<PreflightFailure> {
 fn check_quorum(inventory: &ClusterInventory) -> Option<PreflightFailure> {
     let voters = inventory.members.iter().filter(|member| member.is_voter).count();
     let reason = format!("only {voters} in the quorum: replacing one loses the majority and blocks metadata changes");
-    let fix = "add a controller (`thalweg cluster add-controller`), or accept that with --with-pauses";
+    let fix = "add a controller (`thalweg cluster add-controller`), or accept that with --allow-downtime";
     (voters < 3).then(|| PreflightFailure::new("controllers", reason, fix))
 }
 

@@ -121,7 +121,7 @@ fn print_json(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
                 })
             });
             json!({
-                "path": dir.path, "meta": meta, "clean_shutdown": dir.clean_shutdown, "marked_folders": dir.marked_partitions,
+                "path": dir.path, "meta": meta, "clean_shutdown": dir.clean_shutdown, "marked_partition_dirs": dir.marked_partitions,
                 "partitions": dir.partitions.iter().map(|(name, bytes)| json!({"name": name, "bytes": bytes})).collect::<Vec<_>>(),
             })
         })

@@ -38,7 +38,7 @@ pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
     match format {
         Format::Json => print_line(json!({
             "segments": found.segments, "batches": found.batches, "records": found.records, "bytes": found.bytes,
-            "faults": found.errors,
+            "errors": found.errors,
         }))?,
         Format::Text => {
             found.errors.iter().try_for_each(print_line)?;

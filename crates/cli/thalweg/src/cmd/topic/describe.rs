@@ -169,7 +169,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
         match format {
             Format::Json => {
                 let mut json = as_json(topic, &set, &stats);
-                json["bytes_on_disks"] = json!(on_disks);
+                json["local_bytes"] = json!(on_disks);
                 json["monthly_cost"] = json!({"tiered_storage": in_store, "disks": for_disks});
                 let schemas = latest_schemas(&schemas, &topic.name)
                     .map(|(purpose, version)| (purpose, schema_version_json(version)));

@@ -1,0 +1,58 @@
+//! `cargo xtask libraries`: checks that the client and the streams library are usable from outside the workspace.
+
+use crate::steps::Steps;
+use std::path::Path;
+
+/// The crates that can be published: the two libraries and their dependencies. `cargo package` fails if one of them
+/// depends on any other crate of the workspace, such as a part of the broker.
+const PUBLISHED: [&str; 11] = [
+    "thalweg-auth",
+    "thalweg-authorizer",
+    "thalweg-client",
+    "thalweg-config",
+    "thalweg-network",
+    "thalweg-protocol",
+    "thalweg-quota",
+    "thalweg-record",
+    "thalweg-streams",
+    "thalweg-streams-dsl",
+    "thalweg-types",
+];
+
+/// The guide page whose first `toml` block and first `rust` block make up the starter project.
+const STARTER_PAGE: &str = "rust.md";
+/// The location of the repository in the starter project's manifest.
+const CHECKOUT: &str = "../thalweg/";
+
+/// Builds the API documentation with warnings denied, packages the libraries, and compiles the starter project.
+pub(crate) fn check(steps: &Steps<'_>) -> Result<(), String> {
+    let doc = ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--workspace", "--no-deps", "--lib"];
+    steps.run_low_priority("API documentation", &doc)?;
+    // Verification would compile the same sources as the starter project does.
+    let mut package = vec!["cargo", "package", "--quiet", "--allow-dirty", "--no-verify"];
+    package.extend(["--target-dir", "target/libraries"]);
+    package.extend(PUBLISHED.iter().flat_map(|name| ["--package", name]));
+    steps.run("library packages", &package)?;
+
+    let dir = std::env::temp_dir().join(format!("thalweg-starter-{}", std::process::id()));
+    let checked = check_starter(steps, &dir);
+    let removed = std::fs::remove_dir_all(&dir).map_err(|error| format!("failed to remove {}: {error}", dir.display()));
+    checked.and(removed)
+}
+
+/// Creates the guide's starter project in `dir` and compiles it with the workspace's dependency versions.
+fn check_starter(steps: &Steps<'_>, dir: &Path) -> Result<(), String> {
+    let io_error = |error| format!("failed to create the starter project in {}: {error}", dir.display());
+    std::fs::create_dir_all(dir.join("src")).map_err(io_error)?;
+    let blocks = conformance::guide::code_blocks(STARTER_PAGE).map_err(|error| error.to_string())?;
+    for (kind, file) in [("toml", "Cargo.toml"), ("rust", "src/main.rs")] {
+        let block = blocks.iter().find(|block| block.info_string == kind);
+        let block = block.ok_or_else(|| format!("{STARTER_PAGE} has no `{kind}` block"))?;
+        let text = block.text.replace(CHECKOUT, &format!("{}/", steps.root.display()));
+        std::fs::write(dir.join(file), text).map_err(io_error)?;
+    }
+    std::fs::copy(steps.root.join("Cargo.lock"), dir.join("Cargo.lock")).map_err(io_error)?;
+    let manifest = dir.join("Cargo.toml").display().to_string();
+    let check = ["cargo", "check", "--quiet", "--manifest-path", &manifest, "--target-dir", "target/libraries"];
+    steps.run_low_priority("starter project", &check)
+}
