@@ -34,7 +34,7 @@ pub fn create_empty(address: &str, topic: &str, partitions: i32, configs: &[(&st
     for more in (first..partitions).step_by(PARTITIONS_PER_CREATE as usize) {
         let all = partitions.min(more + PARTITIONS_PER_CREATE);
         let reply = connection.round_trip(&mut requests::create_partitions(topic, all))?;
-        check_topic_response(reply, true).context(format!("{all} partitions of {topic}"))?;
+        check_topic_response(reply, true).context(format!("increasing {topic} to {all} partitions"))?;
     }
     Ok(())
 }
@@ -52,7 +52,7 @@ fn check_topic_response(reply: &[u8], with_message: bool) -> Result<(), TestErro
     reply.i32()?; // correlation id
     reply.i32()?; // throttle time
     let topics = reply.count()?;
-    ensure(topics == 1, || format!("{topics} topics answered"))?;
+    ensure(topics == 1, || format!("expected one topic in the response, got {topics}"))?;
     reply.string()?;
     let error = reply.i16()?;
     let message = if with_message { String::from_utf8_lossy(reply.string()?).into_owned() } else { String::new() };
@@ -68,7 +68,7 @@ pub fn probe_partitions(address: &str, topic: &str, partitions: &[i32], acks: i1
     let mut left = partitions.to_vec();
     while !left.is_empty() {
         if now() > until {
-            return fail(format!("{} of {} partitions take no batch", left.len(), partitions.len()));
+            return fail(format!("{} of {} partitions did not accept a batch in time", left.len(), partitions.len()));
         }
         let mut again = Vec::new();
         for some in left.chunks(usize::try_from(PARTITIONS_PER_PROBE).unwrap_or(1)) {
@@ -77,7 +77,7 @@ pub fn probe_partitions(address: &str, topic: &str, partitions: &[i32], acks: i1
                 match error {
                     0 => {}
                     error if NOT_READY_ERRORS.contains(&error) || error == REQUEST_TIMED_OUT => again.push(partition),
-                    error => return fail(format!("partition {partition} answers error {error}")),
+                    error => return fail(format!("partition {partition} returned error {error}")),
                 }
             }
         }
@@ -91,7 +91,7 @@ pub fn parse_produce_errors(reply: &[u8]) -> Result<Vec<(i32, i16)>, TestError> 
     let mut reply = Reader::new(reply);
     reply.i32()?;
     let topics = reply.count()?;
-    ensure(topics == 1, || format!("{topics} topics answered"))?;
+    ensure(topics == 1, || format!("expected one topic in the response, got {topics}"))?;
     reply.string()?;
     let mut found = Vec::new();
     for _ in 0..reply.count()? {

@@ -85,7 +85,7 @@ impl CeilingBroker {
         drop(std::fs::remove_dir_all(data));
         let shell = IO_MODELS.iter().find(|(_, shell)| *shell == work.io_model).map_or("", |(name, _)| name);
         let disk = DISK_MODES.iter().find(|(_, disk)| *disk == work.disk).map_or("", |(name, _)| name);
-        let mut command = Command::new(std::env::current_exe().context("finding this program")?);
+        let mut command = Command::new(std::env::current_exe().context("finding the current executable")?);
         command.args([SERVE_SUBCOMMAND, shell, disk]).arg(data).arg(pem);
         let process = ChildProcess::start(&mut command, log)?;
         let address = process.await_line(START_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
@@ -106,14 +106,14 @@ impl Drop for CeilingBroker {
     }
 }
 
-/// Runs the ceiling process: `serve-ceiling SHELL DISK DIR PEM`. It runs until its parent kills it.
+/// Runs the ceiling process: `serve-ceiling IO_MODEL DISK DIR PEM`. It runs until its parent kills it.
 pub fn serve(words: &[String]) -> Result<(), TestError> {
     let [shell, disk, data, pem] = words else {
-        return fail(format!("usage: bench {SERVE_SUBCOMMAND} SHELL DISK DIR PEM"));
+        return fail(format!("usage: bench {SERVE_SUBCOMMAND} IO_MODEL DISK DIR PEM"));
     };
     let shell = IO_MODELS.iter().find(|(name, _)| name == shell).map(|(_, shell)| *shell);
     let disk = DISK_MODES.iter().find(|(name, _)| name == disk).map(|(_, disk)| *disk);
-    let (Some(shell), Some(disk)) = (shell, disk) else { return fail("no such ceiling") };
+    let (Some(shell), Some(disk)) = (shell, disk) else { return fail("unknown I/O model or disk mode") };
     let listener = TcpListener::bind(("127.0.0.1", 0)).context("binding")?;
     // Accepted connections inherit this setting. TCP pacing is useless within one machine.
     rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED_CONGESTION_CONTROL).context("TCP_CONGESTION")?;

@@ -88,11 +88,11 @@ pub fn run(record: bool) -> Result<(), TestError> {
         println!("test bench::gate::{} ... ignored, {reason}", unit.replace(' ', "_"));
     }
     let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-    ensure(skipped.is_empty() || !(ci || record), || format!("{} counters are missing", skipped.len()))?;
+    ensure(skipped.is_empty() || !(ci || record), || format!("{} counting tools are not available", skipped.len()))?;
     if record { write(found) } else { check_against_baseline(&read()?, &found, ci) }
 }
 
-/// Measures every route with one tool.
+/// Measures every code path with one tool.
 fn count(context: &ScenarioContext<'_>, tool: Profiler) -> Result<BTreeMap<String, f64>, TestError> {
     let mut found = BTreeMap::new();
     for route in MEASURED_PATHS {
@@ -154,7 +154,7 @@ fn load(address: &str, work: RequestKind, requests: usize) -> Result<(), TestErr
 
 fn produce_and_check(connection: &mut Connection, request: &mut [u8]) -> Result<(), TestError> {
     let results = admin::parse_produce_errors(connection.round_trip(request)?)?;
-    ensure(results == [(0, 0)], || format!("Produce answered {results:?}"))
+    ensure(results == [(0, 0)], || format!("Produce returned {results:?}"))
 }
 
 fn read() -> Result<Baseline, TestError> {
@@ -173,8 +173,10 @@ fn write(counts: BTreeMap<String, f64>) -> Result<(), TestError> {
 fn check_against_baseline(baseline: &Baseline, found: &BTreeMap<String, f64>, ci: bool) -> Result<(), TestError> {
     let other = &baseline.architecture;
     if *other != std::env::consts::ARCH {
-        println!("test bench::gate ... ignored, {BASELINE_PATH} is of {other}");
-        return ensure(!ci, || format!("{BASELINE_PATH} is of {other}, and CI=true lets nothing be skipped"));
+        println!("test bench::gate ... ignored, {BASELINE_PATH} was recorded on {other}");
+        return ensure(!ci, || {
+            format!("{BASELINE_PATH} was recorded on {other}, and tests cannot be skipped with CI=true")
+        });
     }
     let mut risen = Vec::new();
     for (name, count) in found {
@@ -183,10 +185,10 @@ fn check_against_baseline(baseline: &Baseline, found: &BTreeMap<String, f64>, ci
         };
         let tolerance = tolerance(name, *before);
         if *count > before + tolerance {
-            risen.push(format!("{name}: {count} now, {before} in {BASELINE_PATH}, {tolerance:.2} more are let pass"));
+            risen.push(format!("{name}: {count} now, {before} in {BASELINE_PATH} (tolerance {tolerance:.2})"));
         } else if *count < before - tolerance {
             println!(
-                "{name}: {count} now, {before} in {BASELINE_PATH}: better, so record it (`cargo xtask bench --gate --record`)"
+                "{name}: {count} now, {before} in {BASELINE_PATH}: improved; update the baseline with `cargo xtask bench --gate --record`"
             );
         }
     }
@@ -223,11 +225,12 @@ mod tests {
         assert!(now(11_100.0).is_err());
         assert!(
             check_against_baseline(&baseline(BTreeMap::new()), &counts(SYSCALLS_KEY, 1.0), false).is_err(),
-            "nothing to compare with"
+            "a count without a baseline should fail"
         );
     }
 
-    /// This holds however many calls the path already makes, and even if its count was slightly below the baseline.
+    /// One extra system call fails the gate, however many calls the path already makes, and even if its count was
+    /// slightly below the baseline.
     #[test]
     fn one_more_system_call_fails() {
         for calls in [1.0, 4.06, 9.13, 25.0] {

@@ -105,10 +105,10 @@ impl Cluster {
     }
 
     fn network(&self) -> Result<&Network, TestError> {
-        self.network.as_ref().map_or_else(|| fail("the nodes have no machines of their own"), Ok)
+        self.network.as_ref().map_or_else(|| fail("the nodes do not have their own network namespaces"), Ok)
     }
 
     fn remove_running(&self, id: i32) -> Result<ChildProcess, TestError> {
-        self.running_nodes.borrow_mut().remove(&id).map_or_else(|| fail(format!("node {id} does not run")), Ok)
+        self.running_nodes.borrow_mut().remove(&id).map_or_else(|| fail(format!("node {id} is not running")), Ok)
     }
 }

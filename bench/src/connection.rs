@@ -81,7 +81,7 @@ impl Connection {
                 stream: stream.try_clone().context("cloning a socket")?,
                 next_request_id: self.next_request_id,
             }),
-            Stream::Tls(_) => fail("one thread speaks over TLS, not two"),
+            Stream::Tls(_) => fail("a TLS connection cannot be split between two threads"),
         }
     }
 
@@ -99,7 +99,7 @@ impl Connection {
             if held >= 4 {
                 let size = int32(&self.buffer, self.buffer_start).unwrap_or(-1);
                 let size = usize::try_from(size).unwrap_or(usize::MAX);
-                ensure((4..=MAX_RESPONSE_BYTES).contains(&size), || format!("a reply of {size} bytes"))?;
+                ensure((4..=MAX_RESPONSE_BYTES).contains(&size), || format!("invalid response size: {size} bytes"))?;
                 if held >= 4 + size {
                     break size;
                 }
@@ -107,7 +107,7 @@ impl Connection {
             } else {
                 self.reserve(4);
             }
-            let read = self.stream.read(&mut self.buffer[self.buffer_end..]).context("reading a reply")?;
+            let read = self.stream.read(&mut self.buffer[self.buffer_end..]).context("reading a response")?;
             ensure(read > 0, || "the broker closed the connection".to_owned())?;
             self.buffer_end += read;
         };
@@ -115,14 +115,16 @@ impl Connection {
         self.buffer_start = start + size;
         let reply = &self.buffer[start..start + size];
         let due = self.next_response_id;
-        ensure(int32(reply, 0) == Some(due), || format!("a reply out of order: {:?}, due {due}", int32(reply, 0)))?;
+        ensure(int32(reply, 0) == Some(due), || {
+            format!("response out of order: correlation ID {:?}, expected {due}", int32(reply, 0))
+        })?;
         self.next_response_id = due.wrapping_add(1);
         Ok(reply)
     }
 
     /// Reads and discards one byte of the next response. No response can be read on this connection afterward.
     pub fn read_first_byte(&mut self) -> Result<(), TestError> {
-        self.stream.read_exact(&mut [0]).context("reading a reply")
+        self.stream.read_exact(&mut [0]).context("reading a response")
     }
 
     /// Frees the buffer, for use with thousands of idle connections.

@@ -1,4 +1,5 @@
-//! The contestants: Thalweg with its default durability and with Kafka's, Apache Kafka, and the ceiling.
+//! The contestants (the brokers that are compared): Thalweg with its default durability and with Kafka's, Apache Kafka,
+//! and the ceiling.
 //!
 //! A node is started when a workload first needs it and reused by later ones, so that a JVM is measured warm. Only one
 //! contestant is under load at a time; the others are idle.
@@ -26,7 +27,8 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The ceiling. The contestant names are declared in the order in which a report lists them.
+/// The name of the [ceiling](crate::ceiling), a minimal broker. The contestant names are declared in the order in which
+/// a report lists them.
 pub const CEILING: &str = "ceiling";
 /// Thalweg with default settings: records acknowledged with acks=all are on disk.
 pub const THALWEG: &str = "thalweg";
@@ -178,7 +180,7 @@ pub fn await_partition_dirs(log_dir: &Path, topic: &str, is_enough: impl Fn(usiz
         let names = entries.filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned()));
         Ok(is_enough(names.filter(|name| name.starts_with(topic)).count()).then_some(()))
     };
-    poll_until(CLIENT_DEADLINE, || format!("the folders of {topic} are not as they should be"), count)
+    poll_until(CLIENT_DEADLINE, || format!("unexpected number of partition directories for {topic}"), count)
 }
 
 /// State that all workloads share.
@@ -192,7 +194,7 @@ pub struct BenchContext<'a> {
 }
 
 impl<'a> BenchContext<'a> {
-    /// Creates a lab with no running nodes.
+    /// Creates a context with no running nodes.
     pub fn new(scenario: &'a ScenarioContext<'a>, options: &'a Options) -> BenchContext<'a> {
         BenchContext { scenario, options, nodes: RefCell::default(), clusters: RefCell::default() }
     }
@@ -244,7 +246,9 @@ impl<'a> BenchContext<'a> {
 
     fn cluster(&self, name: &'static str, network: Option<Network>) -> Result<Rc<Cluster>, TestError> {
         let plans = NODES.iter().map(|_| self.plan(name)).collect::<Result<_, _>>()?;
-        Cluster::start(self.scenario, name, plans, network).map(Rc::new).context(format!("starting three of {name}"))
+        Cluster::start(self.scenario, name, plans, network)
+            .map(Rc::new)
+            .context(format!("starting a three-node {name} cluster"))
     }
 
     /// Returns the names of the participating nodes.
@@ -283,7 +287,7 @@ impl<'a> BenchContext<'a> {
     /// Starts a dedicated node for one workload.
     pub fn start(&self, name: &'static str, plan: &conformance::node::Plan) -> Result<BrokerUnderTest, TestError> {
         if !plan.data.join("meta.properties").exists() {
-            plan.format(self.scenario, &[]).context(format!("formatting for {name}"))?;
+            plan.format(self.scenario, &[]).context(format!("formatting storage for {name}"))?;
         }
         let node = plan.start(self.scenario).context(format!("starting {name}"))?;
         Ok(BrokerUnderTest::node(name, node, &plan.data))
@@ -322,7 +326,8 @@ impl<'a> BenchContext<'a> {
         Ok(pem)
     }
 
-    /// Returns a node like [`BenchContext::shared_node`], but with a TLS client listener. `cache_key` is its cache key.
+    /// Returns a node like [`BenchContext::shared_node`], but with a TLS client listener. The node is cached under
+    /// `cache_key`.
     fn shared_tls_node(&self, name: &'static str, cache_key: &'static str) -> Result<Rc<BrokerUnderTest>, TestError> {
         if let Some(found) = self.nodes.borrow().get(cache_key) {
             return Ok(Rc::clone(found));

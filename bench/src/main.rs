@@ -1,5 +1,5 @@
-//! Benchmarks Thalweg against a kernel-only ceiling and Apache Kafka 4.4.0 under the same loads, alternating round by
-//! round. See `bench/README.md`.
+//! Benchmarks Thalweg against Apache Kafka 4.4.0 and the ceiling (a minimal broker that does only the unavoidable
+//! kernel work) under the same loads, alternating round by round. See `bench/README.md`.
 //!
 //! The reliable metrics are each contestant's CPU time per GB or per request, and their ratios. Wall-clock time on a
 //! shared machine means little.
@@ -62,7 +62,7 @@ fn run(task: Task) -> Result<(), TestError> {
 fn run_benchmarks(options: &Options) -> Result<(), TestError> {
     let entries: Vec<_> = workloads::all();
     let chosen: Vec<_> = entries.iter().filter(|entry| options.selects(entry.workload, &entry.case)).collect();
-    ensure(!chosen.is_empty(), || "no case has such a name: see --list".to_owned())?;
+    ensure(!chosen.is_empty(), || "no case matches the given names; see --list".to_owned())?;
     resource_usage::raise_open_file_limit()?;
     let _keep_awake_guard = options.keep_cores_awake.then(resource_usage::keep_cores_awake).transpose()?;
     let started = now();

@@ -55,11 +55,11 @@ pub const MEMORY: BenchMetric = lower_is_better("memory", "MiB");
 /// The latency of a 1 KiB append and fdatasync by the load generator itself, measured alongside the round.
 pub const FDATASYNC_P50: BenchMetric = lower_is_better("fdatasync p50", "us");
 /// The time from process start to the first response.
-pub const START: BenchMetric = lower_is_better("first answer", "ms");
+pub const START: BenchMetric = lower_is_better("first response", "ms");
 /// User and system time until the first response.
-pub const START_CPU: BenchMetric = lower_is_better("CPU to first answer", "s");
+pub const START_CPU: BenchMetric = lower_is_better("CPU to first response", "s");
 /// The time from SIGTERM to exit.
-pub const SHUTDOWN_TIME: BenchMetric = lower_is_better("stop", "ms");
+pub const SHUTDOWN_TIME: BenchMetric = lower_is_better("shutdown time", "ms");
 /// The time from the first JoinGroup until every group has all its members.
 pub const STABLE: BenchMetric = lower_is_better("all groups stable", "ms");
 /// The time from process start until a group can fetch its committed offsets.
@@ -69,7 +69,7 @@ pub const HEARTBEAT_RATE: BenchMetric = higher_is_better("heartbeats", "1/s");
 /// Median transaction commit latency.
 pub const COMMIT: BenchMetric = lower_is_better("commit p50", "us");
 /// The latency of one acks=all batch with nothing else in flight.
-pub const GROUP_COMMIT: BenchMetric = lower_is_better("one acks=all", "us");
+pub const GROUP_COMMIT: BenchMetric = lower_is_better("single acks=all latency", "us");
 /// Commit responses per second.
 pub const COMMIT_RATE: BenchMetric = higher_is_better("commits", "1/s");
 /// The maximum acks=all latency that a client sees during a large operation.
@@ -81,19 +81,19 @@ pub const SLOWEST_DESCRIBE: BenchMetric = lower_is_better("slowest describe", "u
 /// The maximum group heartbeat latency during a large operation.
 pub const SLOWEST_HEARTBEAT: BenchMetric = lower_is_better("slowest heartbeat", "us");
 /// The time until all partitions of a new topic have accepted a batch.
-pub const TOPIC_CREATION_TIME: BenchMetric = lower_is_better("making", "ms");
+pub const TOPIC_CREATION_TIME: BenchMetric = lower_is_better("topic creation", "ms");
 /// The time from a topic deletion request until its directories are gone.
-pub const REMOVING: BenchMetric = lower_is_better("removing", "ms");
+pub const REMOVING: BenchMetric = lower_is_better("topic removal", "ms");
 /// The time from a topic deletion request until 90% of its bytes are free on the file system.
-pub const SPACE_RECLAIM_TIME: BenchMetric = lower_is_better("space free again", "ms");
+pub const SPACE_RECLAIM_TIME: BenchMetric = lower_is_better("time to free space", "ms");
 /// The number of file descriptors that a node holds for deleted files.
 pub const DELETED_OPEN: BenchMetric = lower_is_better("deleted files open", "descriptors");
 /// The number of Fetch requests from a Java consumer after one of its topics was deleted.
-pub const FETCHES_JAVA: BenchMetric = lower_is_better("fetches of Java", "requests");
+pub const FETCHES_JAVA: BenchMetric = lower_is_better("Java fetches", "requests");
 /// The number of Fetch requests from a franz-go consumer after one of its topics was deleted.
-pub const FETCHES_GO: BenchMetric = lower_is_better("fetches of franz-go", "requests");
+pub const FETCHES_GO: BenchMetric = lower_is_better("franz-go fetches", "requests");
 /// CPU steal time: the share of time in which a virtual machine's host ran something else.
-pub const CPU_STEAL: BenchMetric = lower_is_better("taken by the host", "%");
+pub const CPU_STEAL: BenchMetric = lower_is_better("CPU steal", "%");
 /// The read throughput for a log evicted from the page cache.
 pub const COLD_READ_RATE: BenchMetric = higher_is_better("cold read", "MB/s");
 /// The time until a new replica is in sync, with as much data in tiered storage as on disk.
@@ -104,54 +104,54 @@ pub const NEW_REPLICA_5X: BenchMetric = lower_is_better("new replica, 5 x remote
 pub const NEW_REPLICA_20X: BenchMetric = lower_is_better("new replica, 20 x remote", "ms");
 
 /// The time until a topic is compacted.
-pub const COMPACTION_TIME: BenchMetric = lower_is_better("cleaning", "s");
+pub const COMPACTION_TIME: BenchMetric = lower_is_better("compaction time", "s");
 /// The contestant's user and system time until a topic is compacted.
-pub const COMPACTION_CPU: BenchMetric = lower_is_better("CPU of cleaning", "s");
+pub const COMPACTION_CPU: BenchMetric = lower_is_better("compaction CPU", "s");
 /// The p99 latency of a client that produces during the operation.
-pub const P99_UNDER_LOAD: BenchMetric = lower_is_better("p99 meanwhile", "us");
+pub const P99_UNDER_LOAD: BenchMetric = lower_is_better("p99 during operation", "us");
 /// The p99 latency alongside a process that only receives as many bytes and writes them to the same disk.
-pub const P99_WITH_BARE_FOLLOWER: BenchMetric = lower_is_better("p99 beside a bare follower", "us");
+pub const P99_WITH_BARE_FOLLOWER: BenchMetric = lower_is_better("p99 with a bare follower", "us");
 /// The p99 latency alongside a bare relay: a process that only reads as many bytes and sends them over loopback.
-pub const P99_WITH_BARE_RELAY: BenchMetric = lower_is_better("p99 beside a bare relay", "us");
+pub const P99_WITH_BARE_RELAY: BenchMetric = lower_is_better("p99 with a bare relay", "us");
 /// The throughput of the bare relay.
 pub const BARE_RELAY_RATE: BenchMetric = higher_is_better("rate of a bare relay", "MB/s");
 /// The rate of three threads that replicate batches over loopback and sync them, without a broker.
 pub const BARE_REPLICAS_RATE: BenchMetric = higher_is_better("rate of bare replicas", "MB/s");
 /// The p99 end-to-end latency from a producer to a waiting consumer.
-pub const P99_E2E: BenchMetric = lower_is_better("producer to consumer p99", "us");
+pub const P99_E2E: BenchMetric = lower_is_better("end-to-end p99", "us");
 /// The p99 end-to-end latency while the node runs a large operation for another client.
-pub const P99_E2E_UNDER_LOAD: BenchMetric = lower_is_better("producer to consumer p99 meanwhile", "us");
+pub const P99_E2E_UNDER_LOAD: BenchMetric = lower_is_better("end-to-end p99 during operation", "us");
 /// The time of one authorization decision with few ACLs.
-pub const AUTHORIZE_TIME: BenchMetric = lower_is_better("a decision", "ns");
+pub const AUTHORIZE_TIME: BenchMetric = lower_is_better("authorization check", "ns");
 /// The time of one authorization decision with ten thousand ACLs.
-pub const AUTHORIZE_TIME_MANY_ACLS: BenchMetric = lower_is_better("a decision of many ACLs", "ns");
+pub const AUTHORIZE_TIME_MANY_ACLS: BenchMetric = lower_is_better("authorization check, many ACLs", "ns");
 /// The memory used by an idle connection.
-pub const CONNECTION: BenchMetric = lower_is_better("a connection", "KiB");
+pub const CONNECTION: BenchMetric = lower_is_better("memory per connection", "KiB");
 /// New connections per second, each with a full handshake.
 pub const HANDSHAKE_RATE: BenchMetric = higher_is_better("handshakes", "1/s");
 /// The deviation of librdkafka's fetch rate from its quota over one minute.
-pub const RDKAFKA_FETCH_DEVIATION: BenchMetric = lower_is_better("librdkafka reads, off", "%");
+pub const RDKAFKA_FETCH_DEVIATION: BenchMetric = lower_is_better("librdkafka fetch deviation", "%");
 /// The deviation of librdkafka's produce rate from its quota over one minute.
-pub const RDKAFKA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("librdkafka writes, off", "%");
+pub const RDKAFKA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("librdkafka produce deviation", "%");
 /// The deviation of the Java client's fetch rate from its quota over one minute.
-pub const JAVA_FETCH_DEVIATION: BenchMetric = lower_is_better("Java reads, off", "%");
+pub const JAVA_FETCH_DEVIATION: BenchMetric = lower_is_better("Java fetch deviation", "%");
 /// The deviation of the Java client's produce rate from its quota over one minute.
-pub const JAVA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("Java writes, off", "%");
+pub const JAVA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("Java produce deviation", "%");
 /// The size of the retained records, including the active segment.
-pub const RETAINED_SIZE: BenchMetric = lower_is_better("kept", "MB");
+pub const RETAINED_SIZE: BenchMetric = lower_is_better("retained", "MB");
 
 /// The longest time without an acknowledgement, among the partitions that the failed node led.
-pub const ACK_GAP_AS_LEADER: BenchMetric = lower_is_better("gap where it led", "ms");
+pub const ACK_GAP_AS_LEADER: BenchMetric = lower_is_better("gap as leader", "ms");
 /// The longest time without an acknowledgement, among the partitions that other nodes led.
-pub const ACK_GAP_AS_FOLLOWER: BenchMetric = lower_is_better("gap where others led", "ms");
+pub const ACK_GAP_AS_FOLLOWER: BenchMetric = lower_is_better("gap as follower", "ms");
 /// The number of records whose failure reached the application.
 pub const ERRORS: BenchMetric = lower_is_better("errors", "records");
 /// The maximum fetch latency during a large operation.
 pub const SLOWEST_FETCH: BenchMetric = lower_is_better("slowest fetch", "us");
 /// The replication throughput of a follower until it is back in sync.
-pub const CATCH_UP_RATE: BenchMetric = higher_is_better("catching up", "MB/s");
+pub const CATCH_UP_RATE: BenchMetric = higher_is_better("catch-up rate", "MB/s");
 /// The time from a node's failure until all its partitions have new leaders.
-pub const LEADER_FAILOVER_TIME: BenchMetric = lower_is_better("led again", "ms");
+pub const LEADER_FAILOVER_TIME: BenchMetric = lower_is_better("leader failover", "ms");
 /// User and system time of nodes without clients.
 pub const IDLE: BenchMetric = lower_is_better("idle", "% of a core");
 
@@ -176,7 +176,7 @@ pub struct MetricSeries {
     pub name: String,
     /// [`BenchMetric::unit`].
     pub unit: String,
-    /// [`BenchMetric::better`].
+    /// [`BenchMetric::better_direction`].
     pub better: BetterDirection,
     /// The values, in round order.
     pub rounds: Vec<f64>,
@@ -228,7 +228,7 @@ pub struct ContestantResults {
 }
 
 impl ContestantResults {
-    /// Creates a contest with no rounds.
+    /// Creates results with no rounds.
     pub fn new(contestant: &str) -> ContestantResults {
         ContestantResults { contestant: contestant.to_owned(), figures: Vec::new() }
     }

@@ -18,16 +18,17 @@ pub const USAGE: &str =
                          [--no-cpu-idle] [WORKLOAD..]
        cargo xtask bench --list | --gate [--record] | --page DIR
 
-  WORKLOAD          workloads, or how names of cases begin (--list shows both); none: all of one node
-  --cluster         all cases of three nodes; the same as the workload `cluster`
-  --against kafka   Apache Kafka takes its turns too
-  --compare-with PROGRAM  another build of Thalweg takes its turns too
-  --no-cpu-idle           idle cores poll instead of sleeping, for all contestants (needs root)
-  --rounds N        rounds beside the warm-up [5]
-  --seconds S       length of a round [0.8]
-  --out DIR         where results.json, the page and its plots go [target/bench]
-  --page DIR        make the page of DIR/results.json again
-  --gate            compare system calls and instructions with bench/baseline.json; --record writes it";
+  WORKLOAD                workload names or case name prefixes (see --list) [all single-node cases]
+  --cluster               run all three-node cases; same as the workload `cluster`
+  --against kafka         also benchmark Apache Kafka
+  --compare-with PROGRAM  also benchmark another Thalweg binary
+  --no-cpu-idle           make idle cores poll instead of sleeping, for all brokers (requires root)
+  --rounds N              number of rounds, excluding the warm-up [5]
+  --seconds S             duration of each round [0.8]
+  --out DIR               output directory for results.json, the page and its plots [target/bench]
+  --page DIR              regenerate the page from DIR/results.json
+  --gate                  compare system call and instruction counts with bench/baseline.json
+  --record                with --gate, write bench/baseline.json";
 
 /// The task on the command line.
 pub enum Task {
@@ -102,21 +103,21 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
     let mut rest = words.into_iter();
     while let Some(word) = rest.next() {
         let mut value = |description: &str| {
-            rest.next().ok_or_else(|| TestError::Failed(format!("{word} wants {description}\n{USAGE}")))
+            rest.next().ok_or_else(|| TestError::Failed(format!("{word} requires {description}\n{USAGE}")))
         };
         match word.as_str() {
             "--cluster" => options.filters.push(CLUSTER.to_owned()),
             "--no-cpu-idle" => options.keep_cores_awake = true,
             "--against" => match value("kafka")?.as_str() {
                 "kafka" => options.include_kafka = true,
-                other => return fail(format!("`{other}` cannot be had as a contestant\n{USAGE}")),
+                other => return fail(format!("unknown contestant `{other}`\n{USAGE}")),
             },
-            "--compare-with" => options.other_build = Some(PathBuf::from(value("a program")?)),
+            "--compare-with" => options.other_build = Some(PathBuf::from(value("a path to a binary")?)),
             "--rounds" => options.rounds = rounds(&value("a number")?)?,
             "--seconds" => options.time = Duration::from_secs_f64(parse_number(&value("a number")?)?),
-            "--out" => options.output_dir = PathBuf::from(value("a folder")?),
-            "--page" => return Ok(Task::Page(PathBuf::from(value("a folder")?))),
-            other if other.starts_with('-') => return fail(format!("`{other}` is no option\n{USAGE}")),
+            "--out" => options.output_dir = PathBuf::from(value("a directory")?),
+            "--page" => return Ok(Task::Page(PathBuf::from(value("a directory")?))),
+            other if other.starts_with('-') => return fail(format!("unknown option `{other}`\n{USAGE}")),
             _ => options.filters.push(word),
         }
     }
@@ -127,14 +128,14 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
 fn rounds(text: &str) -> Result<usize, TestError> {
     match text.parse::<usize>() {
         Ok(rounds) if rounds > 0 => Ok(rounds),
-        _ => fail(format!("`{text}` is no number of rounds\n{USAGE}")),
+        _ => fail(format!("invalid number of rounds: `{text}`\n{USAGE}")),
     }
 }
 
 fn parse_number(text: &str) -> Result<f64, TestError> {
     match text.parse::<f64>() {
         Ok(number) if number > 0.0 && number <= 3_600.0 => Ok(number),
-        _ => fail(format!("`{text}` is no number above 0 and up to 3600\n{USAGE}")),
+        _ => fail(format!("`{text}` must be a number greater than 0 and at most 3600\n{USAGE}")),
     }
 }
 
@@ -145,7 +146,7 @@ mod tests {
     fn parse_options(words: &str) -> Result<super::Options, String> {
         match parse(words.split_whitespace().map(str::to_owned).collect()) {
             Ok(Task::Run(options)) => Ok(options),
-            Ok(_) => Err("another task".to_owned()),
+            Ok(_) => Err("expected a benchmark run".to_owned()),
             Err(error) => Err(format!("{error:?}")),
         }
     }

@@ -88,9 +88,9 @@ mod tests {
     #[test]
     fn checked_in_page_matches_checked_in_results() {
         let dir = workspace_root().join("docs/bench");
-        for (name, text) in Report::read(&dir).expect("results that are checked in").page() {
+        for (name, text) in Report::read(&dir).expect("the checked-in results should be readable").page() {
             let checked_in = std::fs::read_to_string(dir.join(&name)).unwrap_or_default();
-            assert!(checked_in == text, "docs/bench/{name} is not what docs/bench/results.json says");
+            assert!(checked_in == text, "docs/bench/{name} does not match docs/bench/results.json");
         }
     }
 }

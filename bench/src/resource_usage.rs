@@ -16,7 +16,7 @@ const CPU_DMA_LATENCY_PATH: &str = "/dev/cpu_dma_latency";
 /// has nanosecond resolution; the 10 ms ticks of `/proc/PID/stat` are too coarse for a disk-bound round.
 #[expect(unsafe_code, reason = "clock_getcpuclockid has no safe wrapper")]
 pub fn cpu_seconds(pid: u32) -> Result<f64, TestError> {
-    let pid = libc::pid_t::try_from(pid).map_err(|_| TestError::Failed(format!("no process has the id {pid}")))?;
+    let pid = libc::pid_t::try_from(pid).map_err(|_| TestError::Failed(format!("invalid process ID {pid}")))?;
     let mut clock: libc::clockid_t = 0;
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: both calls write one value each, to locals that outlive them.
@@ -24,7 +24,7 @@ pub fn cpu_seconds(pid: u32) -> Result<f64, TestError> {
         libc::clock_getcpuclockid(pid, &raw mut clock) != 0 || libc::clock_gettime(clock, &raw mut time) != 0
     };
     if failed {
-        return Err(std::io::Error::last_os_error()).context(format!("the CPU clock of process {pid}"));
+        return Err(std::io::Error::last_os_error()).context(format!("reading the CPU clock of process {pid}"));
     }
     Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
@@ -77,7 +77,7 @@ pub fn raise_open_file_limit() -> Result<(), TestError> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     setrlimit(Resource::Nofile, raised)
-        .map_err(|error| TestError::Failed(format!("raising the limit of open files: {error}")))
+        .map_err(|error| TestError::Failed(format!("failed to raise the open file limit: {error}")))
 }
 
 #[cfg(test)]
@@ -100,9 +100,9 @@ mod tests {
     #[test]
     fn cpu_time_increases_and_fails_for_missing_process() {
         let me = std::process::id();
-        let before = cpu_seconds(me).expect("this process is there");
+        let before = cpu_seconds(me).expect("the CPU time of this process should be readable");
         let worked: u64 = (0..1_000_000).map(std::hint::black_box).sum();
-        assert!(worked > 0 && cpu_seconds(me).expect("still there") > before);
+        assert!(worked > 0 && cpu_seconds(me).expect("the CPU time should still be readable") > before);
         assert!(cpu_seconds(u32::MAX).is_err());
     }
 }

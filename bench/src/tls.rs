@@ -25,14 +25,14 @@ pub type Client = Box<StreamOwned<ClientConnection, TcpStream>>;
 
 static CLIENT: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
     let builder = ClientConfig::builder_with_provider(crypto_provider()).with_protocol_versions(&[&TLS13]);
-    let builder = builder.expect("the provider has TLS 1.3").dangerous();
+    let builder = builder.expect("the provider should support TLS 1.3").dangerous();
     let mut config = builder.with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate)).with_no_client_auth();
     // Make every handshake a full one, as for a new client.
     config.resumption = Resumption::disabled();
     Arc::new(config)
 });
 
-#[expect(deprecated, reason = "the provider that the node has")]
+#[expect(deprecated, reason = "uses the same crypto provider as the node")]
 fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..ring::default_provider() })
 }
@@ -42,7 +42,7 @@ pub fn handshake(mut socket: TcpStream) -> Result<Client, TestError> {
     let name = ServerName::try_from("localhost").map_err(to_failure)?;
     let mut connection = ClientConnection::new(Arc::clone(&CLIENT), name).map_err(to_failure)?;
     while connection.is_handshaking() {
-        connection.complete_io(&mut socket).context("a TLS handshake")?;
+        connection.complete_io(&mut socket).context("performing a TLS handshake")?;
     }
     Ok(Box::new(StreamOwned::new(connection, socket)))
 }

@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
         self.position += N;
         match found {
             Some(found) => Ok(found),
-            None => fail(format!("{} bytes end before byte {}", self.bytes.len(), self.position)),
+            None => fail(format!("input has {} bytes, but {} are needed", self.bytes.len(), self.position)),
         }
     }
 
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
         let count = usize::try_from(self.i32()?).unwrap_or(0);
         // No element takes less than a byte.
         if count > self.bytes.len() {
-            return fail(format!("{count} elements in {} bytes", self.bytes.len()));
+            return fail(format!("{count} elements cannot fit in {} bytes", self.bytes.len()));
         }
         Ok(count)
     }
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
     fn read_slice(&mut self, length: usize) -> Result<&'a [u8], TestError> {
         let found = self.bytes.get(self.position..self.position + length);
         self.position += length;
-        found.map_or_else(|| fail(format!("{length} bytes announced, fewer there")), Ok)
+        found.map_or_else(|| fail(format!("input ends inside a field of {length} bytes")), Ok)
     }
 }
 

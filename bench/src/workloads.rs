@@ -76,10 +76,10 @@ pub fn all() -> Vec<Entry> {
 }
 
 /// The guarantee text for cases in which every contestant responds from the page cache.
-const PAGE_CACHE: &str = "acks=1: answered from the page cache by all. `thalweg` (default settings) also syncs it to disk soon after; \
-    `thalweg pagecache` and Kafka leave that to the kernel";
+const PAGE_CACHE: &str = "acks=1: every broker responds from the page cache. `thalweg` (default settings) also syncs \
+    to disk soon after; `thalweg pagecache` and Kafka leave that to the kernel";
 /// The guarantee text for cases in which every contestant syncs before responding.
-const FSYNC_GUARANTEE: &str = "acks=all: on disk before the answer on every side (Kafka: flush.messages=1)";
+const FSYNC_GUARANTEE: &str = "acks=all: every broker syncs to disk before responding (Kafka: flush.messages=1)";
 
 /// A load's counts, its duration and its cost to the contestant.
 struct LoadResult {

@@ -2,7 +2,8 @@
 
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
-use group_coordinator::{Record, consumer_protocol};
+use group_coordinator::Record;
+use protocol::consumer_protocol;
 
 /// Fuzzes coordinator records. The input alternates length-prefixed keys and values; a value may be a tombstone.
 pub fn coordinator(data: &[u8]) {
@@ -13,7 +14,7 @@ pub fn coordinator(data: &[u8]) {
         let input = key.len() + value.map_or(0, <[u8]>::len);
         let Ok(record) = with_heap_limit(input, 0, || Record::decode(key, value)) else { continue };
         let (key, value) = record.encode();
-        let again = Record::decode(&key, value.as_deref()).expect("what was encoded can be decoded");
+        let again = Record::decode(&key, value.as_deref()).expect("an encoded record should decode");
         assert_eq!(again.encode(), (key, value));
     }
 }
@@ -30,7 +31,8 @@ pub fn consumer_protocol(data: &[u8]) {
             consumer_protocol::subscription(bytes)
         });
         let (Ok(read), Ok(version)) = (read, consumer_protocol::version(bytes)) else { return };
-        let written = consumer_protocol::subscription_bytes(&read, version).expect("what was decoded can be encoded");
+        let written =
+            consumer_protocol::subscription_bytes(&read, version).expect("a decoded subscription should encode");
         assert_eq!(consumer_protocol::subscription(&written).as_ref(), Ok(&read));
     } else {
         let read = with_heap_limit(bytes.len(), 48 * bytes.len(), || {
@@ -38,7 +40,8 @@ pub fn consumer_protocol(data: &[u8]) {
             consumer_protocol::assignment(bytes)
         });
         let (Ok(read), Ok(version)) = (read, consumer_protocol::version(bytes)) else { return };
-        let written = consumer_protocol::assignment_bytes(&read, version).expect("what was decoded can be encoded");
+        let written =
+            consumer_protocol::assignment_bytes(&read, version).expect("a decoded subscription should encode");
         assert_eq!(consumer_protocol::assignment(&written).as_ref(), Ok(&read));
     }
 }

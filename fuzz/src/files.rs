@@ -16,16 +16,16 @@ use types::Offset;
 pub fn indexes(data: &[u8]) {
     with_heap_limit(data.len(), 0, || {
         let offsets = OffsetEntry::parse_all(data);
-        assert!(offsets.is_sorted_by(|a, b| a.relative_offset < b.relative_offset), "offsets ascend");
+        assert!(offsets.is_sorted_by(|a, b| a.relative_offset < b.relative_offset), "offsets should be ascending");
         let times = TimeEntry::parse_all(data);
-        assert!(times.is_sorted_by(|a, b| a.timestamp < b.timestamp), "times ascend");
+        assert!(times.is_sorted_by(|a, b| a.timestamp < b.timestamp), "timestamps should be ascending");
         assert_eq!(TxnEntry::parse_all(data).count(), data.len() / TxnEntry::SIZE);
     });
     // Each 46-byte producer entry expands to a map entry that holds its last batches.
     with_heap_limit(data.len(), 16 * data.len(), || {
         if let Some(states) = ProducerStates::from_snapshot(data) {
             let written = states.to_snapshot();
-            let again = ProducerStates::from_snapshot(&written).expect("a snapshot that was written can be read");
+            let again = ProducerStates::from_snapshot(&written).expect("a written snapshot should be readable");
             assert_eq!(again.to_snapshot(), written);
         }
     });
@@ -44,18 +44,19 @@ pub fn checkpoints(data: &[u8]) {
     with_heap_limit(data.len(), 32 * data.len(), || match kind % 6 {
         0 => {
             let Ok(read) = OffsetCheckpoint::load(&disk, &dir.join("checkpoint")) else { return };
-            read.store(&disk, &dir.join("checkpoint")).expect("this disk does not fail");
+            read.store(&disk, &dir.join("checkpoint")).expect("the in-memory disk should not fail");
             let again = OffsetCheckpoint::load(&disk, &dir.join("checkpoint"));
-            assert_eq!(again.expect("what was written can be read").0, read.0);
+            assert_eq!(again.expect("a written checkpoint should be readable").0, read.0);
         }
         1 => {
             let Ok(mut read) = LeaderEpochs::load(&disk, dir) else { return };
-            read.store(&disk, dir).expect("this disk does not fail");
-            assert_eq!(LeaderEpochs::load(&disk, dir).expect("what was written can be read"), read);
+            read.store(&disk, dir).expect("the in-memory disk should not fail");
+            assert_eq!(LeaderEpochs::load(&disk, dir).expect("a written checkpoint should be readable"), read);
             for entry in read.entries().to_vec() {
-                assert!(read.epoch_for_offset(entry.start).is_some(), "an epoch's start has an epoch");
-                let (_, end) =
-                    read.end_offset_for(entry.epoch, Offset(i64::MAX)).expect("an epoch that is there has an end");
+                assert!(read.epoch_for_offset(entry.start).is_some(), "an epoch's start offset should map to an epoch");
+                let (_, end) = read
+                    .end_offset_for(entry.epoch, Offset(i64::MAX))
+                    .expect("a known epoch should have an end offset");
                 assert!(end >= entry.start, "{end} before {}", entry.start);
             }
             read.truncate_from_end(Offset(10));
@@ -63,7 +64,7 @@ pub fn checkpoints(data: &[u8]) {
         }
         2 => {
             if let Ok(read) = MetaProperties::parse(&text) {
-                let again = MetaProperties::parse(&read.to_text()).expect("what was written can be read");
+                let again = MetaProperties::parse(&read.to_text()).expect("a written checkpoint should be readable");
                 assert_eq!(again.to_text(), read.to_text());
             }
             drop(MetaProperties::load(&disk, dir));
@@ -72,7 +73,7 @@ pub fn checkpoints(data: &[u8]) {
             let Ok(read) = ElectionState::from_json(&text) else { return };
             for version in [QuorumStateVersion::Static, QuorumStateVersion::Dynamic] {
                 let written = read.to_json(version);
-                let again = ElectionState::from_json(&written).expect("what was written can be read");
+                let again = ElectionState::from_json(&written).expect("a written checkpoint should be readable");
                 assert_eq!(again.to_json(version), written);
             }
         }
@@ -91,11 +92,11 @@ pub fn checkpoints(data: &[u8]) {
 /// Writes a file to an in-memory disk.
 pub(crate) fn write(disk: &FaultyMemDisk, path: &Path, bytes: &[u8]) {
     if let Some(dir) = path.parent() {
-        disk.create_dir(dir).expect("this disk does not fail");
+        disk.create_dir(dir).expect("the in-memory disk should not fail");
     }
-    let file = disk.open(path, OpenMode::Truncate).expect("this disk does not fail");
-    file.write_all_at(&[bytes], 0).expect("this disk does not fail");
-    file.sync_data().expect("this disk does not fail");
+    let file = disk.open(path, OpenMode::Truncate).expect("the in-memory disk should not fail");
+    file.write_all_at(&[bytes], 0).expect("the in-memory disk should not fail");
+    file.sync_data().expect("the in-memory disk should not fail");
 }
 
 /// Returns the disk as a trait object.

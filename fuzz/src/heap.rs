@@ -27,14 +27,20 @@ fn count(bytes: usize) {
     // because formatting their message allocates.
     if live > limit && live < usize::MAX / 2 && !std::thread::panicking() {
         LIMIT.store(usize::MAX, Relaxed);
-        eprintln!("the heap holds {live} bytes, the last {bytes} of them over the limit by {}", live - limit);
+        eprintln!(
+            "heap usage is {live} bytes; the last allocation of {bytes} bytes exceeded the limit by {}",
+            live - limit
+        );
         eprintln!("{}", std::backtrace::Backtrace::force_capture());
         // Abort instead of panicking: an allocator must not unwind. libFuzzer catches the signal and saves the input.
         std::process::abort();
     }
 }
 
-#[expect(unsafe_code, reason = "an allocator is unsafe to be, and this one only counts before it asks the system's")]
+#[expect(
+    unsafe_code,
+    reason = "GlobalAlloc is an unsafe trait; this allocator only counts and forwards to the system allocator"
+)]
 // SAFETY: every call is forwarded unchanged to the system allocator, whose results are returned unchanged.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

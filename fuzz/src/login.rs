@@ -31,8 +31,9 @@ struct IdentityProvider {
 
 static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| {
     let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
-    let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a new key");
-    let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("a valid key");
+    let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("key generation should succeed");
+    let key =
+        EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("the generated key should be valid");
     let point = key.public_key().as_ref();
     let [x, y] = [&point[1..33], &point[33..]].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
     let set = format!(r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"one","x":"{x}","y":"{y}"}}]}}"#);
@@ -42,7 +43,7 @@ static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| {
         clock_skew_seconds: 30,
         subject_claim: "sub".into(),
     };
-    IdentityProvider { key, keys: KeySet::parse(set.as_bytes()).expect("a valid key set"), rules }
+    IdentityProvider { key, keys: KeySet::parse(set.as_bytes()).expect("the key set should parse"), rules }
 });
 
 /// Every user exists, and has a password that no input contains.
@@ -97,14 +98,14 @@ pub fn jwt(data: &[u8]) {
     let IdentityProvider { key, keys, rules } = &*PROVIDER;
     let mut take = FuzzInput(data);
     let signed = [take.read_prefixed(), take.read_prefixed()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
-    let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).expect("a signature");
+    let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).expect("signing should succeed");
     let token = |signature: &[u8]| format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
     with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
         if let Ok(checked) = rules.check(&token(signature.as_ref()), keys, NOW_MS) {
             assert!(!checked.principal.is_empty() && checked.expires_at_ms > NOW_MS - 30_000, "{checked:?}");
         }
         let forged = token(&take.0[..take.0.len().min(64)]);
-        assert!(rules.check(&forged, keys, NOW_MS).is_err(), "a forged token is accepted");
+        assert!(rules.check(&forged, keys, NOW_MS).is_err(), "a forged token was accepted");
         drop(auth::unverified_user(&forged, "sub"));
         drop(KeySet::parse(take.0).map(|other| rules.check(&forged, &other, NOW_MS)));
     });
@@ -140,7 +141,8 @@ pub fn http(data: &[u8]) {
             (Ok(_), Ok(_)) => Response::text(401, "unknown user"),
         }
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("the runtime should build");
     // The client stays connected until it has read the responses; an early end of input would cancel its requests.
     let input = tokio::io::AsyncReadExt::chain(Cursor::new(data.to_vec()), Cursor::new(b"\0\r\n\r\n"));
     let served = http_server::serve_connection(tokio::io::join(input, tokio::io::sink()), handler);

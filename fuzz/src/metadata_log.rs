@@ -20,8 +20,8 @@ pub fn metadata(data: &[u8]) {
         let Ok((record, version)) = with_heap_limit(frame.len(), 0, || MetadataRecord::decode_frame(frame)) else {
             continue;
         };
-        let written = record.encode_frame(version).expect("what was decoded can be encoded");
-        let (again, _) = MetadataRecord::decode_frame(&written).expect("what was encoded can be decoded");
+        let written = record.encode_frame(version).expect("a decoded record should encode");
+        let (again, _) = MetadataRecord::decode_frame(&written).expect("an encoded record should decode");
         assert_eq!(again.encode_frame(version).as_ref(), Ok(&written));
         records.push(record);
     }
@@ -34,15 +34,19 @@ pub fn metadata(data: &[u8]) {
     let frames = frames(&image);
     let mut copy = MetadataImage::default();
     for frame in &frames {
-        let (record, _) = MetadataRecord::decode_frame(frame).expect("what was encoded can be decoded");
+        let (record, _) = MetadataRecord::decode_frame(frame).expect("an encoded record should decode");
         copy.apply(&record, &mut MetadataChanges::default());
     }
-    assert_eq!(self::frames(&copy), frames, "a snapshot's image makes the same snapshot");
+    assert_eq!(self::frames(&copy), frames, "an image loaded from a snapshot should produce the same snapshot");
 }
 
 fn frames(image: &MetadataImage) -> Vec<Vec<u8>> {
     let encode = |(record, version): (MetadataRecord<'static>, i16)| record.encode_frame(version);
-    image.to_records().into_iter().map(|one| encode(one).expect("an image's records fit their versions")).collect()
+    image
+        .to_records()
+        .into_iter()
+        .map(|one| encode(one).expect("an image's records should encode in their versions"))
+        .collect()
 }
 
 /// Fuzzes a snapshot file. The first byte selects whether batch lengths and checksums are fixed up.

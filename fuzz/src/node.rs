@@ -71,7 +71,7 @@ impl Clock for InputClock {
 /// length that replaces its size prefix.
 pub fn node(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    let runtime = runtime.expect("a runtime without threads");
+    let runtime = runtime.expect("the runtime should build");
     let _inside = runtime.enter();
     with_heap_limit(data.len(), NODE, || run(FuzzInput(data)));
 }
@@ -108,8 +108,8 @@ pub(crate) async fn response(mut reply: Reply) -> Option<network::OutgoingRespon
 fn run(mut take: FuzzInput<'_>) {
     let (disk, clock) = (FaultyMemDisk::new(1), Arc::default());
     format(&disk, &raft_runtime::initial_feature_records(metadata::MetadataVersion::LATEST));
-    let mut node = SteppedNode::start(configuration(), &environment(&disk, &clock)).expect("the node starts");
-    let address = "127.0.0.1:4242".parse().expect("an address");
+    let mut node = SteppedNode::start(configuration(), &environment(&disk, &clock)).expect("the node should start");
+    let address = "127.0.0.1:4242".parse().expect("the address should parse");
     let mut connection = node.connect(address);
     let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<network::OutgoingResponse>>>>> = Vec::new();
     for _ in 0..FRAMES_MAX {
@@ -120,10 +120,12 @@ fn run(mut take: FuzzInput<'_>) {
         match connection.send_frame(take.read_prefixed()) {
             reply @ (Reply::Deferred(_) | Reply::BlockingReply(_)) => waiting.push(Box::pin(response(reply))),
             Reply::RespondAndClose(_, reason) | Reply::Close(reason) => {
-                assert!(!reason.is_empty(), "a reason to close");
+                assert!(!reason.is_empty(), "a closed connection should have a reason");
                 connection = node.connect(address);
             }
-            Reply::Ready(outgoing) => assert!(outgoing.bytes.len() >= 8, "an answer has a size and a correlation id"),
+            Reply::Ready(outgoing) => {
+                assert!(outgoing.bytes.len() >= 8, "a response should have a size and a correlation ID")
+            }
             Reply::NoResponse => {}
         }
         for _ in 0..STEPS_PER_REQUEST {
@@ -131,7 +133,7 @@ fn run(mut take: FuzzInput<'_>) {
             let mut cx = Context::from_waker(Waker::noop());
             waiting.retain_mut(|pending| pending.as_mut().poll(&mut cx).is_pending());
         }
-        assert_eq!(node.failed(), None, "no client can make a node fail");
+        assert_eq!(node.failed(), None, "a client should not be able to make the node fail");
     }
 }
 
@@ -165,7 +167,7 @@ fn configuration() -> NodeConfig {
     ] {
         properties.set(name, value);
     }
-    NodeConfig::from_properties(&properties).expect("a sound configuration").config
+    NodeConfig::from_properties(&properties).expect("the configuration should be valid").config
 }
 
 /// Writes the files that `storage format` writes.
@@ -176,7 +178,8 @@ pub(crate) fn format(disk: &FaultyMemDisk, levels: &[(MetadataRecord<'static>, i
         Voter { node: NodeId(1), directory_id, endpoints: vec![endpoint], min_kraft_version: 0, max_kraft_version: 1 };
     let now = Timestamp(START_MS as i64);
     let voters = Voters { voters: vec![voter] };
-    raft_runtime::write_bootstrap(disk, Path::new(DIR), now, levels, Some(&voters)).expect("this disk does not fail");
+    raft_runtime::write_bootstrap(disk, Path::new(DIR), now, levels, Some(&voters))
+        .expect("the in-memory disk should not fail");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
-    meta.store(disk, Path::new(DIR)).expect("this disk does not fail");
+    meta.store(disk, Path::new(DIR)).expect("the in-memory disk should not fail");
 }

@@ -104,9 +104,13 @@ fn read_all_paths(bytes: &[u8]) {
         let streamed = read_streamed(&batch, bytes.len());
         // Either reader may fail, but if both succeed they must agree.
         if let (Some(buffered), Some(streamed)) = (buffered, streamed) {
-            assert_eq!(buffered, streamed, "records read whole and one by one");
+            assert_eq!(buffered, streamed, "buffered and streaming reads should return the same records");
             let times: Vec<_> = buffered.iter().map(|record| (record.0, record.1)).collect();
-            assert_eq!(read_timestamps(&batch, bytes.len()).as_ref(), Some(&times), "records read and their times");
+            assert_eq!(
+                read_timestamps(&batch, bytes.len()).as_ref(),
+                Some(&times),
+                "the timestamps should match those of the records"
+            );
         }
     }
 }
@@ -173,17 +177,17 @@ fn produce(bytes: &[u8], policy: &ProducePolicy) {
         SCRATCH.with_borrow_mut(|scratch| {
             let Ok(valid) = validate(bytes, policy, scratch) else { return };
             let stored = [&valid.stamp(Offset(7), LeaderEpoch(3))[..], valid.payload()].concat();
-            let (batch, rest) = BatchView::parse(&stored).expect("a valid batch can be parsed");
-            assert!(rest.is_empty(), "a valid batch has nothing behind it");
-            batch.verify_crc().expect("a stamped batch has a right checksum");
+            let (batch, rest) = BatchView::parse(&stored).expect("a valid batch should parse");
+            assert!(rest.is_empty(), "a valid batch should have no trailing bytes");
+            batch.verify_crc().expect("a batch should keep a valid CRC after offset assignment");
             assert_eq!(batch.header.base_offset, Offset(7));
             let mut count = 0;
             let walked = batch.for_each_record(scratch, policy.max_decompressed_record_bytes, |record| {
-                assert_eq!(record.offset.0, 7 + i64::from(count), "offsets are dense");
+                assert_eq!(record.offset.0, 7 + i64::from(count), "offsets should be consecutive");
                 count += 1;
                 ControlFlow::Continue(())
             });
-            walked.expect("a valid batch can be read");
+            walked.expect("a valid batch should be readable");
             assert_eq!(count, valid.record_count());
         });
     });
@@ -196,10 +200,14 @@ pub fn compression(data: &[u8]) {
     let (codec, bound) = (codec(take.read_u8()), usize::from(take.read_u8()) << 10);
     let mut out = Vec::new();
     let done = with_heap_limit(data.len(), BLOCK + 4 * bound, || decompress(codec, take.0, bound, &mut out));
-    assert!(done.is_err() || out.len() <= bound || codec == Codec::None, "{} bytes came out of {bound}", out.len());
+    assert!(
+        done.is_err() || out.len() <= bound || codec == Codec::None,
+        "decompressed {} bytes with a limit of {bound}",
+        out.len()
+    );
     let mut packed = Vec::new();
     record::compress(Compression { codec, level: None }, take.0, &mut packed);
     let mut back = Vec::new();
-    decompress(codec, &packed, take.0.len(), &mut back).expect("what was compressed can be decompressed");
+    decompress(codec, &packed, take.0.len(), &mut back).expect("compressed data should decompress");
     assert_eq!(back, take.0);
 }

@@ -41,10 +41,10 @@ fn partitions() -> &'static [Files] {
 fn read(partition: &str) -> Files {
     let golden =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/storage/partition-log/tests/golden/data").join(partition);
-    let entries = std::fs::read_dir(&golden).expect("Kafka's partitions are checked in");
+    let entries = std::fs::read_dir(&golden).expect("Kafka's partitions should be checked in");
     let mut files = Files::new();
-    for entry in entries.map(|entry| entry.expect("a folder can be listed")) {
-        let bytes = std::fs::read(entry.path()).expect("a file can be read");
+    for entry in entries.map(|entry| entry.expect("the directory should be listable")) {
+        let bytes = std::fs::read(entry.path()).expect("the file should be readable");
         files.insert(entry.file_name().to_string_lossy().into_owned(), bytes);
     }
     files
@@ -98,7 +98,7 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
     let mut at = log.log_start();
     for _ in 0..=size {
         let Ok(slice) = log.read(at, log.log_end(), 1 << 20, true) else { break };
-        let bytes = log.read_slice(&slice).expect("this disk does not fail");
+        let bytes = log.read_slice(&slice).expect("the in-memory disk should not fail");
         if bytes.is_empty() {
             break;
         }
@@ -106,24 +106,28 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
         for batch in Batches::new(&bytes) {
             let Ok(batch) = batch else { break };
             if is_full_recovery {
-                batch.verify_crc().expect("what was recovered has right checksums");
-                assert!(batch.header.next_offset() <= log.log_end(), "a batch beyond the end");
+                batch.verify_crc().expect("recovered batches should have valid CRCs");
+                assert!(batch.header.next_offset() <= log.log_end(), "a batch extends past the log end offset");
             }
             next = next.max(batch.header.next_offset());
         }
         if next <= at {
-            assert!(!is_full_recovery, "a recovered log cannot be read beyond {at}");
+            assert!(!is_full_recovery, "the recovered log is unreadable past offset {at}");
             break;
         }
         at = next;
     }
     if is_full_recovery {
-        assert_eq!(find_offset_at_or_after(disk, at), None, "a batch that no read has come to, from {at} on");
+        assert_eq!(
+            find_offset_at_or_after(disk, at),
+            None,
+            "the segments contain a batch at or after offset {at} that no read returned"
+        );
         // Compaction may have removed the last records of the second-to-last segment, and truncation those of the last
         // segment.
         let was_compacted = options.config.compact || log.log_end() <= options.first_dirty_offset;
         let is_gap = was_compacted || at == log.log_start();
-        assert!(at >= log.log_end() || is_gap, "{at} of {} can be read", log.log_end());
+        assert!(at >= log.log_end() || is_gap, "reads stop at offset {at}, but the log ends at {}", log.log_end());
     }
     for time in [0, 1_700_000_000_000, i64::MAX] {
         drop(log.offset_for_timestamp(Timestamp(time)));
@@ -134,9 +138,10 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
 
 /// Returns the last offset of a batch in the segment files that ends at or after `at`, if any.
 fn find_offset_at_or_after(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
-    let names = disk.names(Path::new(DIR)).expect("this disk does not fail");
+    let names = disk.names(Path::new(DIR)).expect("the in-memory disk should not fail");
     let logs = names.iter().filter(|(name, _)| matches!(parse_file_name(name), Some((_, "log"))));
-    let contents = logs.map(|(name, _)| disk.read(&Path::new(DIR).join(name)).expect("this disk does not fail"));
+    let contents =
+        logs.map(|(name, _)| disk.read(&Path::new(DIR).join(name)).expect("the in-memory disk should not fail"));
     contents.flatten().find_map(|bytes| {
         let lasts = Batches::new(&bytes).map_while(Result::ok).map(|batch| batch.header.last_offset());
         lasts.max().filter(|last| *last >= at)
@@ -148,10 +153,18 @@ fn check_second_recovery(disk: &FaultyMemDisk, options: &LogOptions, log: &Log) 
     if options.had_clean_shutdown {
         return;
     }
-    let (second, recovery) = open(disk, options).expect("a log that was recovered can be recovered");
-    assert_eq!((second.log_start(), second.log_end()), (log.log_start(), log.log_end()), "the second recovery");
-    assert_eq!(recovery.truncated_bytes, 0, "the second recovery cut something");
-    assert_eq!(second.producers().to_snapshot(), log.producers().to_snapshot(), "producers of the second recovery");
+    let (second, recovery) = open(disk, options).expect("a second recovery should succeed");
+    assert_eq!(
+        (second.log_start(), second.log_end()),
+        (log.log_start(), log.log_end()),
+        "the second recovery changed the log's offsets"
+    );
+    assert_eq!(recovery.truncated_bytes, 0, "the second recovery truncated the log");
+    assert_eq!(
+        second.producers().to_snapshot(),
+        log.producers().to_snapshot(),
+        "the second recovery changed the producer state"
+    );
 }
 
 /// Appends to the log, closes and reopens it, and truncates it.
@@ -159,25 +172,29 @@ fn append_reopen_truncate(disk: &FaultyMemDisk, options: &LogOptions, mut log: L
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { timestamp: Timestamp(1_700_000_000_000), key: Some(b"k"), value: None, headers: &[] });
     let bytes = builder.build();
-    let batch = ValidBatch::internal(&bytes).expect("our own batch is one");
+    let batch = ValidBatch::internal(&bytes).expect("the built batch should be valid");
     let now = Timestamp(1_700_000_000_000);
     let end = log.log_end();
     if log.append(now, &batch, LeaderEpoch(i32::MAX - 1)).is_err() {
         return;
     }
     assert_eq!(log.log_end(), Offset(end.0 + 1));
-    log.close().expect("this disk does not fail");
+    log.close().expect("the in-memory disk should not fail");
     let clean = LogOptions {
         had_clean_shutdown: true,
         recovery_point: log.log_end(),
         log_start: log.log_start(),
         ..options.clone()
     };
-    let (mut log, _) = open(disk, &clean).expect("a log that was closed opens");
-    assert_eq!(log.log_end(), Offset(end.0 + 1), "after a clean stop");
+    let (mut log, _) = open(disk, &clean).expect("a cleanly closed log should reopen");
+    assert_eq!(log.log_end(), Offset(end.0 + 1), "wrong log end offset after a clean shutdown");
     let middle = Offset(log.log_start().0 + (log.log_end().0 - log.log_start().0) / 2);
     if log.truncate_to(middle).is_ok() {
-        assert!(log.log_end() <= middle.max(log.log_start()), "{} after a cut at {middle}", log.log_end());
+        assert!(
+            log.log_end() <= middle.max(log.log_start()),
+            "the log ends at {} after truncation to {middle}",
+            log.log_end()
+        );
     }
 }
 
@@ -217,7 +234,7 @@ fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) {
 fn fix_batch_crc(bytes: &mut [u8], at: usize) {
     let mut start = 0;
     while let Some(length) = bytes.get(start + 8..start + 12) {
-        let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
+        let length = i32::from_be_bytes(length.try_into().expect("the slice should be four bytes long"));
         let size = usize::try_from(length).unwrap_or(0).saturating_add(12);
         if start + size > at {
             fix_length_and_crc(&mut bytes[start..], size);

@@ -58,7 +58,7 @@ const API_SEQUENCES: [&str; 9] = [
 /// the first byte is even, the request seeds depend on the whole input, so that every mutation gives new requests.
 pub fn requests(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    let runtime = runtime.expect("a runtime without threads");
+    let runtime = runtime.expect("the runtime should build");
     let _inside = runtime.enter();
     let hash = |start: u64, bytes: &[u8]| {
         bytes.iter().fold(start, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
@@ -128,7 +128,7 @@ impl<'a> FuzzRun<'a> {
     fn format(runtime: &'a Runtime, rng: &mut SeededRng) -> FuzzRun<'a> {
         let (oldest, latest) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST.level());
         let level = if rng.below(4) == 0 { oldest + rng.below((latest - oldest + 1) as u64) as i16 } else { latest };
-        let version = MetadataVersion::from_level(level).expect("a supported level");
+        let version = MetadataVersion::from_level(level).expect("the feature level should be supported");
         let mut levels = vec![raft_runtime::feature_level(metadata::METADATA_VERSION, level)];
         for (name, default) in version.initial_features() {
             let level = if rng.below(6) == 0 { rng.below(default as u64 + 1) as i16 } else { default };
@@ -138,8 +138,8 @@ impl<'a> FuzzRun<'a> {
         format(&disk, &levels);
         if version.has_directories() {
             let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(Uuid(666)) };
-            partition_log::Disk::create_dir(&disk, Path::new(SECOND_DIR)).expect("this disk does not fail");
-            meta.store(&disk, Path::new(SECOND_DIR)).expect("this disk does not fail");
+            partition_log::Disk::create_dir(&disk, Path::new(SECOND_DIR)).expect("the in-memory disk should not fail");
+            meta.store(&disk, Path::new(SECOND_DIR)).expect("the in-memory disk should not fail");
         }
         let has_authorizer = rng.below(2) == 0;
         let has_second_dir = version.has_directories();
@@ -160,18 +160,18 @@ impl<'a> FuzzRun<'a> {
         if self.has_authorizer {
             properties.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
         }
-        NodeConfig::from_properties(&properties).expect("a valid configuration").config
+        NodeConfig::from_properties(&properties).expect("the configuration should be valid").config
     }
 
     fn start(&mut self) -> Node {
         self.start_count += 1;
         let environment = server::Environment { seed: self.start_count, ..environment(&self.disk, &self.clock) };
-        let mut stepped = SteppedNode::start(self.config(), &environment).expect("the node starts");
+        let mut stepped = SteppedNode::start(self.config(), &environment).expect("the node should start");
         let connections = [BROKER_PORT, CONTROLLER_PORT].map(|port| connect(&mut stepped, port));
         let mut node =
             Node { pending_requests: Vec::new(), connections, _lag_sampler: stepped.start_lag_sampler(), stepped };
         self.advance_time(&mut node, 1);
-        assert!(node.stepped.is_ready(), "the node is ready after a start");
+        assert!(node.stepped.is_ready(), "the node should be ready after starting");
         node
     }
 
@@ -184,7 +184,7 @@ impl<'a> FuzzRun<'a> {
             self.advance_time(&mut node, 200);
             is_ready
         });
-        assert!(is_scraped, "the metrics page is rendered");
+        assert!(is_scraped, "the metrics page should render");
         drop((scrape, node));
         if loses_power {
             self.disk = self.disk.crash();
@@ -194,7 +194,7 @@ impl<'a> FuzzRun<'a> {
 
     /// Sends a request in which one value in `extreme_one_in` is extreme. If `extreme_one_in` is `None`, sends a setup request.
     fn send(&mut self, node: &mut Node, api: ApiKey, extreme_one_in: Option<u64>, mut rng: SeededRng) {
-        let versions = api.stable_versions().expect("a served API");
+        let versions = api.stable_versions().expect("the API should be supported");
         let older = rng.below(versions.len() as u64) as i16 * i16::from(extreme_one_in.is_some() && rng.below(2) == 0);
         let version = versions.end() - older;
         let listener =
@@ -217,7 +217,7 @@ impl<'a> FuzzRun<'a> {
         Format::new(message, version).write(&mut frame, &message.fields, "", &mut values);
         match node.connections[listener].send_frame(&frame) {
             Reply::Close(reason) | Reply::RespondAndClose(_, reason) => {
-                assert!(!reason.contains("cannot be decoded"), "the generated request is well-formed: {reason}");
+                assert!(!reason.contains("failed to decode"), "the generated request should be well-formed: {reason}");
                 node.connections[listener] = connect(&mut node.stepped, [BROKER_PORT, CONTROLLER_PORT][listener]);
             }
             reply => node.pending_requests.push((api, version, Box::pin(crate::node::response(reply)))),
@@ -248,13 +248,14 @@ impl<'a> FuzzRun<'a> {
             (0..node.stepped.log_dirs()).for_each(|dir| _ = node.stepped.compact_one_log(dir));
             node.stepped.move_replicas();
         }
-        assert_eq!(node.stepped.failed(), None, "no request can stop the node");
+        assert_eq!(node.stepped.failed(), None, "a request should not be able to stop the node");
     }
 }
 
 /// Connects to a listener. On the broker listener the client authenticates, which delegation tokens require.
 fn connect(node: &mut SteppedNode, port: u16) -> SteppedConnection {
-    let mut connection = node.connect_to_port(port, ([127, 0, 0, 1], 4242).into()).expect("a listener");
+    let mut connection =
+        node.connect_to_port(port, ([127, 0, 0, 1], 4242).into()).expect("the port should have a listener");
     if port == BROKER_PORT {
         connection.send_frame(b"\0\x11\0\0\0\0\0\0\xff\xff\0\x05PLAIN");
         connection.send_frame(b"\0admin\0secret");
@@ -269,5 +270,5 @@ fn learn_from_response(api: ApiKey, version: i16, response: &OutgoingResponse, k
     let mut read = Vec::new();
     let is_complete = Format::new(message, version).read(&mut body, &message.fields, &mut read);
     known.record_response(api.name(), read);
-    assert!(!is_complete || body.is_empty(), "the {} v{version} response matches its schema", api.name());
+    assert!(!is_complete || body.is_empty(), "the {} v{version} response should match its schema", api.name());
 }

@@ -26,7 +26,7 @@ pub fn schema(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(take.0) else { return };
     let Some(schema) = parse(kind, text) else { return };
     let stored = schema.text();
-    let again = parse(kind, &stored).unwrap_or_else(|| panic!("what is kept is no schema: {stored}"));
+    let again = parse(kind, &stored).unwrap_or_else(|| panic!("the stored schema does not parse: {stored}"));
     assert_eq!(again.text(), stored);
     assert_eq!(schema.incompatibilities(&again, RoleLabels::BACKWARD), Some(Vec::new()), "{stored}");
     drop(schema.normalized());
@@ -46,7 +46,7 @@ static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
         {"name": "e", "type": {"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2}}]}"#;
     let protobuf = "syntax = \"proto3\"; message A { A a = 1; repeated int32 b = 2; map<string, B> c = 3; \
                     oneof d { string e = 4; bytes f = 5; } message B { double g = 1; E h = 2; } enum E { X = 0; } }";
-    let parsed = |kind, text| Schema::parse(kind, text, &[]).expect("a schema");
+    let parsed = |kind, text| Schema::parse(kind, text, &[]).expect("the schema should parse");
     vec![
         parsed(SchemaType::Avro, avro),
         parsed(SchemaType::Avro, r#"{"type": "array", "items": "null"}"#),
@@ -66,7 +66,7 @@ pub fn schema_data(data: &[u8]) {
         return;
     };
     let Ok(written) = schema.encode(&json, JsonForm::HumanReadableTagged) else { return };
-    let again = schema.decode(&written, JsonForm::HumanReadableTagged).expect("what was written can be read");
+    let again = schema.decode(&written, JsonForm::HumanReadableTagged).expect("an encoded value should decode");
     assert_eq!(again.to_string(), json.to_string());
 }
 

@@ -40,7 +40,9 @@ static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
 
 fn connection() -> Connection {
     let progress = Handshake::new((1, 2), None, false).receive(&[0, 0, 0, 8, 0, 3, 0, 0], &mut Vec::new());
-    let Ok(HandshakeStep::Ready(connection)) = progress else { panic!("no login is required") };
+    let Ok(HandshakeStep::Ready(connection)) = progress else {
+        panic!("the handshake should not require authentication")
+    };
     *connection
 }
 
@@ -61,7 +63,9 @@ pub fn postgres_sql(data: &[u8]) {
     LazyLock::force(&CATALOG);
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-        thread.spawn_scoped(scope, || with_heap_limit(data.len(), POSTGRES_QUERY, run)).expect("a thread");
+        thread
+            .spawn_scoped(scope, || with_heap_limit(data.len(), POSTGRES_QUERY, run))
+            .expect("the thread should start");
     });
 }
 

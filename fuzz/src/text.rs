@@ -9,7 +9,7 @@ pub fn properties(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let parsed = with_heap_limit(data.len(), 64 * data.len(), || Properties::parse(&text));
     for (key, value) in parsed.iter() {
-        assert_eq!(parsed.get(key), Some(value), "`{key}` = `{value}` is found again");
+        assert_eq!(parsed.get(key), Some(value), "looking up `{key}` should return `{value}`");
     }
     let values = parsed.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     with_heap_limit(data.len(), 64 * data.len(), || drop(validate_topic(&values)));

@@ -13,7 +13,7 @@ pub fn frame(data: &[u8]) {
     let Ok(header) = with_heap_limit(data.len(), 0, || decode_request_header(&mut reader)) else { return };
     let name = ApiKey::from_code(header.key).map_or("", ApiKey::name);
     let codec = CODECS.iter().find(|codec| codec.name.strip_suffix("Request") == Some(name));
-    check(codec.expect("an API with a header has a request"), header.version, reader.rest());
+    check(codec.expect("every API should have a request codec"), header.version, reader.rest());
 }
 
 /// Fuzzes any message in any version. Two bytes select the message, one its version, and one a version to re-encode it

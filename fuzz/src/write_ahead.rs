@@ -46,7 +46,7 @@ fn cached_snapshots() -> &'static LogDirSnapshots {
 fn build_snapshots() -> LogDirSnapshots {
     let disk = FaultyMemDisk::new(1);
     let root = Path::new(ROOT);
-    disk.create_dir(root).expect("this disk does not fail");
+    disk.create_dir(root).expect("the in-memory disk should not fail");
     let mut rng = SeededRng::new(7);
     let write_ahead = Arc::new(WriteAheadLog::with_area_bytes(as_dyn_disk(&disk), root, &mut rng, AREA_BYTES));
     let config = Arc::new(LogConfig { segment_bytes: 1_500, ..LogConfig::default() });
@@ -62,8 +62,8 @@ fn build_snapshots() -> LogDirSnapshots {
             first_dirty_offset,
             had_clean_shutdown: false,
         };
-        let mut log = Log::create(as_dyn_disk(&disk), options).expect("this disk does not fail");
-        log.write_topic_id(id).expect("this disk does not fail");
+        let mut log = Log::create(as_dyn_disk(&disk), options).expect("the in-memory disk should not fail");
+        log.write_topic_id(id).expect("the in-memory disk should not fail");
         log.attach_wal(Arc::clone(&write_ahead), id);
         log
     };
@@ -74,13 +74,13 @@ fn build_snapshots() -> LogDirSnapshots {
         if round == GROUP_COMMITS - 2 {
             before_truncation = read_all_files(&disk);
             let truncate_at = Offset(logs[0].log_end().0 - 2);
-            logs[0].truncate_to(truncate_at).expect("this disk does not fail");
+            logs[0].truncate_to(truncate_at).expect("the in-memory disk should not fail");
         }
         let tickets: Vec<PendingLogSync> =
-            logs.iter_mut().filter_map(|log| log.prepare_sync().expect("this disk does not fail")).collect();
-        commit(&disk, root, Some(&write_ahead), &tickets).expect("this disk does not fail");
+            logs.iter_mut().filter_map(|log| log.prepare_sync().expect("the in-memory disk should not fail")).collect();
+        commit(&disk, root, Some(&write_ahead), &tickets).expect("the in-memory disk should not fail");
         if round % 4 == 3 {
-            write_ahead.retire_area().expect("this disk does not fail");
+            write_ahead.retire_area().expect("the in-memory disk should not fail");
         }
     }
     LogDirSnapshots { before_truncation, at_power_loss: read_all_files(&disk) }
@@ -91,19 +91,20 @@ fn append(log: &mut Log, round: usize) {
     let value = [round as u8; 150];
     builder.append(&NewRecord { timestamp: Timestamp(1_000), value: Some(&value), ..NewRecord::default() });
     let bytes = builder.build();
-    let batch = ValidBatch::internal(&bytes).expect("our own batch is one");
-    log.append(Timestamp(1_000), &batch, LeaderEpoch(0)).expect("this disk does not fail");
+    let batch = ValidBatch::internal(&bytes).expect("the built batch should be valid");
+    log.append(Timestamp(1_000), &batch, LeaderEpoch(0)).expect("the in-memory disk should not fail");
 }
 
 /// Returns all files under the log directory.
 fn read_all_files(disk: &FaultyMemDisk) -> Files {
     let mut files = Files::new();
-    for (name, is_dir) in disk.names(Path::new(ROOT)).expect("this disk does not fail") {
+    for (name, is_dir) in disk.names(Path::new(ROOT)).expect("the in-memory disk should not fail") {
         let path = Path::new(ROOT).join(name);
-        let inner = if is_dir { disk.names(&path).expect("this disk does not fail") } else { Vec::new() };
+        let inner = if is_dir { disk.names(&path).expect("the in-memory disk should not fail") } else { Vec::new() };
         let paths = inner.into_iter().map(|(name, _)| path.join(name)).chain((!is_dir).then(|| path.clone()));
         for file in paths {
-            let bytes = disk.read(&file).expect("this disk does not fail").expect("a file that is listed");
+            let bytes =
+                disk.read(&file).expect("the in-memory disk should not fail").expect("a listed file should exist");
             files.insert(file, bytes);
         }
     }
@@ -132,12 +133,20 @@ pub fn write_ahead(data: &[u8]) {
     let replayed = with_heap_limit(size, 8 * size, || replay(&disk, Path::new(ROOT)));
     let after = read_all_files(&disk);
     let Ok(replayed) = replayed else {
-        assert_eq!(after.get(&wal_path()), files.get(&wal_path()), "a file that is refused is left as it is");
+        assert_eq!(
+            after.get(&wal_path()),
+            files.get(&wal_path()),
+            "a rejected write-ahead file should be left unchanged"
+        );
         return;
     };
-    assert!(!after.contains_key(&wal_path()), "a file that was put back is gone");
+    assert!(!after.contains_key(&wal_path()), "a replayed write-ahead file should be removed");
     let is_set_aside = after.contains_key(&Path::new(ROOT).join(STALE_WAL_FILE));
-    assert_eq!(is_set_aside, !replayed.skipped_segments.is_empty(), "what was not put back as a whole is kept");
+    assert_eq!(
+        is_set_aside,
+        !replayed.skipped_segments.is_empty(),
+        "the write-ahead file should be kept if and only if replay skipped segments"
+    );
     if !crc_fixed {
         after.iter().filter(|(path, _)| is_segment(path)).for_each(|(path, bytes)| {
             assert_no_invented_bytes(path, bytes, &files);
@@ -146,8 +155,8 @@ pub fn write_ahead(data: &[u8]) {
     // Simulate a crash just before the file was removed: everything in it is already applied.
     if !is_set_aside && let Some(bytes) = files.get(&wal_path()) {
         write(&disk, &wal_path(), bytes);
-        replay(&disk, Path::new(ROOT)).expect("what was put back can be put back again");
-        assert_eq!(read_all_files(&disk), after, "the second replay");
+        replay(&disk, Path::new(ROOT)).expect("a second replay should succeed");
+        assert_eq!(read_all_files(&disk), after, "the second replay changed the files");
     }
 }
 
@@ -213,7 +222,7 @@ fn fix_checksum(bytes: &mut [u8]) -> bool {
         return true;
     }
     let Some(header) = bytes.get(..32).filter(|header| header.starts_with(b"thalwal1")) else { return false };
-    let len = u32::from_be_bytes(header[24..28].try_into().expect("four bytes")) as usize;
+    let len = u32::from_be_bytes(header[24..28].try_into().expect("the slice should be four bytes long")) as usize;
     let Some(block) = bytes.get_mut(..len).filter(|block| block.len() >= 32) else { return false };
     let sum = crc32c(&block[..28]).rotate_left(7) ^ crc32c(&block[32..]);
     block[28..32].copy_from_slice(&sum.to_be_bytes());

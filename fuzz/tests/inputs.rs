@@ -82,10 +82,10 @@ fn run_in_parallel(names: &[&str]) -> usize {
 fn run_in_subprocess(name: &str) -> Result<(), String> {
     let progress = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
     let script = format!("ulimit -s {STACK_KIB} && ulimit -t {CPU_SECONDS_MAX} && exec \"$@\"");
-    let exe = std::env::current_exe().expect("this program has a path");
+    let exe = std::env::current_exe().expect("the test binary should have a path");
     let mut command = Command::new("sh");
     command.args(["-c", &script, "sh"]).arg(exe).args([RUN_FLAG, name]).arg(&progress);
-    let output = command.output().expect("a shell starts");
+    let output = command.output().expect("the shell should start");
     let number = std::fs::read(&progress).unwrap_or_default();
     drop(std::fs::remove_file(&progress));
     if output.status.success() {
@@ -96,22 +96,22 @@ fn run_in_subprocess(name: &str) -> Result<(), String> {
         Ok(number) => {
             mutate::generate_input(&read_seeds(name), number).iter().map(|byte| format!("{byte:02x}")).collect()
         }
-        Err(_) => "none was begun".to_owned(),
+        Err(_) => "none was started".to_owned(),
     };
-    Err(format!("{}\n{stderr}\nthe input: {input}", output.status))
+    Err(format!("{}\n{stderr}\ninput: {input}", output.status))
 }
 
 /// Runs a target. Writes the current input number to `progress`, so that the parent can report it after a crash.
 fn run_target(name: &str, progress: &Path) {
-    let target = target(name).expect("a known target");
+    let target = target(name).expect("the target should exist");
     let seeds = read_seeds(name);
-    let progress = std::fs::File::create(progress).expect("a file of its own");
+    let progress = std::fs::File::create(progress).expect("the progress file should be created");
     let default = SLOW_TARGETS
         .iter()
         .find(|(slow, _)| *slow == name)
         .map_or(DEFAULT_INPUT_COUNT, |(_, input_count)| *input_count);
-    let input_count =
-        std::env::var(INPUT_COUNT_ENV).map_or(default, |count| count.parse().expect("a number of inputs"));
+    let input_count = std::env::var(INPUT_COUNT_ENV)
+        .map_or(default, |count| count.parse().expect("the input count should be a number"));
     // Abort on any panic, because tokio would catch a panic in a task.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -119,18 +119,18 @@ fn run_target(name: &str, progress: &Path) {
         std::process::abort();
     }));
     for number in 0..seeds.len() + input_count {
-        progress.write_all_at(&number.to_le_bytes(), 0).expect("room for eight bytes");
+        progress.write_all_at(&number.to_le_bytes(), 0).expect("the progress file should be writable");
         target(&mutate::generate_input(&seeds, number));
     }
     let peak = peak_rss_kib();
-    assert!(peak <= MAX_RSS_KIB, "the process took {peak} KiB at its peak");
+    assert!(peak <= MAX_RSS_KIB, "peak resident memory was {peak} KiB");
 }
 
 /// Reads a target's seed inputs.
 fn read_seeds(name: &str) -> Vec<Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("seeds/{name}.txt"));
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let pair = |line: &str, at: usize| u8::from_str_radix(&line[at..at + 2], 16).expect("seeds are hex");
+    let pair = |line: &str, at: usize| u8::from_str_radix(&line[at..at + 2], 16).expect("seeds should be hex-encoded");
     let bytes = |line: &str| (0..line.len()).step_by(2).map(|at| pair(line, at)).collect();
     text.lines().filter(|line| !line.starts_with('#')).map(bytes).collect()
 }
@@ -139,5 +139,6 @@ fn read_seeds(name: &str) -> Vec<Vec<u8>> {
 fn peak_rss_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).expect("the system tells the peak")
+    line.and_then(|line| line.split_whitespace().next()?.parse().ok())
+        .expect("the OS should report peak resident memory")
 }

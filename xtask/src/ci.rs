@@ -27,7 +27,8 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
 fn run_static_checks(steps: &Steps<'_>) -> Result<(), String> {
     steps.run("format", &["cargo", "fmt", "--all", "--check"])?;
     steps.run("format of fuzz_targets", &["rustfmt", "--check", "--edition", "2024", "fuzz/fuzz_targets/guided.rs"])?;
-    let this = std::env::current_exe().map_err(|error| format!("the path of this program: {error}"))?;
+    let this =
+        std::env::current_exe().map_err(|error| format!("failed to get the path of the xtask binary: {error}"))?;
     steps.run("tidy", &[&this.display().to_string(), "tidy"])
 }
 
@@ -60,7 +61,7 @@ fn ensure_cargo_deny(steps: &Steps<'_>) -> Result<String, String> {
     let wheel = ["python3", "-m", "pip", "install", "--quiet", "--no-deps", "--require-hashes", "--only-binary=:all:"];
     let wheel = [&wheel[..], &["--prefix", CARGO_DENY_DIR, "--requirement", ".ci/cargo-deny.txt"]].concat();
     if let Err(reason) = steps.run("fetching cargo-deny", &wheel) {
-        println!("no prebuilt cargo-deny here ({reason}): building it");
+        println!("no prebuilt cargo-deny is available ({reason}); building it from source");
         let build = [
             "cargo",
             "install",
@@ -74,5 +75,5 @@ fn ensure_cargo_deny(steps: &Steps<'_>) -> Result<String, String> {
         ];
         steps.run("building cargo-deny", &build)?;
     }
-    if process::succeeds(root, &[&cached, "--version"]) { Ok(cached) } else { Err(format!("{cached} does not run")) }
+    if process::succeeds(root, &[&cached, "--version"]) { Ok(cached) } else { Err(format!("{cached} fails to run")) }
 }

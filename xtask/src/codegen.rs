@@ -82,7 +82,7 @@ fn remove_stale_files(
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
-    let dir = path.parent().ok_or("a generated file has a folder")?;
+    let dir = path.parent().ok_or("a generated file has no parent directory")?;
     std::fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
@@ -97,7 +97,7 @@ fn rustfmt(root: &Path, files: &BTreeMap<PathBuf, String>) -> Result<BTreeMap<Pa
     command.args(["--edition", "2024", "--config-path"]).arg(root).args(files.keys().map(|name| scratch.join(name)));
     let output = command.output().map_err(|error| format!("rustfmt: {error}"))?;
     if !output.status.success() {
-        return Err(format!("rustfmt refused generated code:\n{}", String::from_utf8_lossy(&output.stderr)));
+        return Err(format!("rustfmt rejected the generated code:\n{}", String::from_utf8_lossy(&output.stderr)));
     }
     let read = |name: &PathBuf| Ok((name.clone(), std::fs::read_to_string(scratch.join(name))?));
     let formatted: std::io::Result<_> = files.keys().map(read).collect();

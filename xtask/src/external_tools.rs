@@ -23,7 +23,7 @@ pub(crate) fn run() {
     std::thread::scope(|scope| {
         for (manager, fetch) in DOWNLOADS {
             scope.spawn(move || match fetch() {
-                Ok(()) => println!("{manager}: all is there"),
+                Ok(()) => println!("{manager}: all packages are available"),
                 Err(TestError::Failed(reason) | TestError::Skipped(reason)) => println!("{manager}: {reason}"),
             });
         }

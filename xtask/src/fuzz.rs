@@ -49,7 +49,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     }
     let outcomes = run_targets(root, &names, seconds)?;
     let broken = outcomes.iter().filter(|outcome| outcome.failure_output.is_some()).count();
-    if broken == 0 { Ok(()) } else { Err(format!("{broken} targets are broken")) }
+    if broken == 0 { Ok(()) } else { Err(format!("{broken} fuzz targets failed")) }
 }
 
 /// Builds and runs the named targets, or all by default, and prints a line for each.
@@ -102,7 +102,8 @@ fn lock(root: &Path) -> Result<(), String> {
 fn build(root: &Path) -> Result<PathBuf, String> {
     lock(root)?;
     let host = process::output(root, &["rustc", "--version", "--verbose"])?;
-    let host = host.lines().find_map(|line| line.strip_prefix("host: ")).ok_or("rustc does not say its host")?;
+    let host =
+        host.lines().find_map(|line| line.strip_prefix("host: ")).ok_or("rustc did not print its host triple")?;
     // With `--target`, the flags do not apply to build scripts, which do not link libFuzzer.
     let manifest = ["cargo", "build", "--release", "--manifest-path", "fuzz/fuzz_targets/Cargo.toml"];
     let command = [&manifest[..], &["--target-dir", FUZZ_DIR, "--target", host]].concat();

@@ -44,7 +44,7 @@ pub(crate) fn check(steps: &Steps<'_>) -> Result<(), String> {
 fn check_starter(steps: &Steps<'_>, dir: &Path) -> Result<(), String> {
     let io_error = |error| format!("failed to create the starter project in {}: {error}", dir.display());
     std::fs::create_dir_all(dir.join("src")).map_err(io_error)?;
-    let blocks = conformance::guide::code_blocks(STARTER_PAGE).map_err(|error| error.to_string())?;
+    let blocks = conformance::guide::code_blocks(STARTER_PAGE).map_err(|error| format!("{error:?}"))?;
     for (kind, file) in [("toml", "Cargo.toml"), ("rust", "src/main.rs")] {
         let block = blocks.iter().find(|block| block.info_string == kind);
         let block = block.ok_or_else(|| format!("{STARTER_PAGE} has no `{kind}` block"))?;

@@ -1,15 +1,15 @@
 //! Developer tasks, each with its own arguments:
-//! - checks: `tidy`, `test [STAGE]`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
-//! - beside Apache Kafka: `diff`, `migration`, `bench [WORKLOAD..]`
-//! - what is made: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `external_tools`
+//! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
+//! - comparisons with Apache Kafka: `diff`, `migration`, `bench [WORKLOAD..]`
+//! - generated files, packages and downloads: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
 
 mod bench;
 mod book;
 mod ci;
-mod libraries;
 mod codegen;
 mod external_tools;
 mod fuzz;
+mod libraries;
 mod package;
 mod process;
 mod repeat;
@@ -28,7 +28,7 @@ fn main() -> ExitCode {
     let done = match task.as_str() {
         "codegen" => codegen::run(&root(), rest.iter().any(|arg| arg == "--check")),
         "book" => book::run(&root()),
-"libraries" => libraries::check(&steps::Steps::new(&root())),
+        "libraries" => libraries::check(&steps::Steps::new(&root())),
         "tidy" => tidy::run(&root(), &rest),
         "test" if repeat::is_requested(&rest) => repeat::run(&root(), &rest),
         "test" => suite::run(&root(), &rest),
@@ -45,7 +45,7 @@ fn main() -> ExitCode {
         "sim" => simulate(&rest),
         "ci" => ci::run(&root()),
         other => Err(format!(
-            "`{other}` is not a task: try codegen, book, tidy, test, diff, migration, crash, peers, sim, bench, fuzz, package or ci"
+            "`{other}` is not a task: try codegen, book, tidy, test, libraries, diff, migration, crash, peers, sim, bench, fuzz, package or ci"
         )),
     };
     match done {

@@ -47,7 +47,7 @@ struct Release {
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let (tries, requested): (Vec<&String>, Vec<&String>) = args.iter().partition(|arg| *arg == "--try");
     if let Some(unknown) = requested.iter().find(|name| !ARCHITECTURES.iter().any(|(known, _)| known == *name)) {
-        return Err(format!("`{unknown}` is no architecture that packages are made for: take amd64 or arm64"));
+        return Err(format!("unsupported architecture `{unknown}`: use amd64 or arm64"));
     }
     let is_requested = |name: &str| requested.is_empty() || requested.iter().any(|requested| *requested == name);
     let out = root.join(OUT_DIR);

@@ -53,14 +53,14 @@ pub(crate) struct BackgroundCommand {
 }
 
 /// Starts a command, capturing its stderr and discarding its stdout.
-#[expect(clippy::disallowed_methods, reason = "a pipe that nobody reads would stop the command")]
+#[expect(clippy::disallowed_methods, reason = "a thread must drain the pipe, or the command would block")]
 pub(crate) fn start(root: &Path, args: &[&str]) -> Result<BackgroundCommand, String> {
     let command_line = args.join(" ");
     let (binary, rest) = args.split_first().ok_or("an empty command")?;
     let mut command = command(binary);
     command.args(rest).current_dir(root).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("`{command_line}`: {error}"))?;
-    let mut stderr = child.stderr.take().ok_or("no stderr")?;
+    let mut stderr = child.stderr.take().ok_or("the command has no stderr pipe")?;
     let stderr_reader = std::thread::spawn(move || {
         let mut bytes = Vec::new();
         stderr.read_to_end(&mut bytes)?;
@@ -73,7 +73,10 @@ impl BackgroundCommand {
     /// Waits for the command to exit. Returns whether it succeeded, and its stderr.
     pub(crate) fn finish(mut self) -> Result<(bool, String), String> {
         let status = self.child.wait().map_err(|error| format!("`{}`: {error}", self.command_line))?;
-        let stderr = self.stderr_reader.join().map_err(|_| format!("`{}`: its reader panicked", self.command_line))?;
+        let stderr = self
+            .stderr_reader
+            .join()
+            .map_err(|_| format!("`{}`: the stderr reader thread panicked", self.command_line))?;
         Ok((status.success(), stderr.map_err(|error| format!("`{}`: {error}", self.command_line))?))
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-const USAGE: &str = "usage: cargo xtask test --repeat N [--under-load] [what `cargo xtask test` takes]";
+const USAGE: &str = "usage: cargo xtask test --repeat N [--under-load] [arguments of `cargo xtask test`]";
 
 /// The parsed arguments.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
             }
         })?;
         if !status.success() && !has_failed {
-            record_failure(&mut failures, &format!("no test, but the run ended with {status}"), run);
+            record_failure(&mut failures, &format!("the run exited with {status} without a failing test"), run);
         }
         println!("run {run} of {}: {status}; {} new failures", plan.runs, failures.len() - known);
     }
@@ -90,7 +90,7 @@ fn close(failures: &Failures, runs: u32) -> Result<(), String> {
         println!("{runs} runs passed");
         return Ok(());
     }
-    Err(format!("{} tests did not pass each time", failures.len()))
+    Err(format!("{} tests failed in at least one run", failures.len()))
 }
 
 /// CPU load: one busy thread per core, until this is dropped.
@@ -99,11 +99,14 @@ struct Load(Arc<AtomicBool>);
 impl Load {
     fn start() -> Result<Load, String> {
         let load = Load(Arc::default());
-        let cores = std::thread::available_parallelism().map_err(|error| format!("the number of cores: {error}"))?;
+        let cores = std::thread::available_parallelism()
+            .map_err(|error| format!("failed to get the number of cores: {error}"))?;
         for _ in 0..cores.get() {
             let is_over = Arc::clone(&load.0);
             let busy = move || while !is_over.load(Relaxed) {};
-            std::thread::Builder::new().spawn(busy).map_err(|error| format!("a busy thread: {error}"))?;
+            std::thread::Builder::new()
+                .spawn(busy)
+                .map_err(|error| format!("failed to spawn a load thread: {error}"))?;
         }
         Ok(load)
     }

@@ -101,7 +101,7 @@ impl<'a> Steps<'a> {
         self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).close(ci)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "how long a step took is told, not judged")]
+    #[expect(clippy::disallowed_methods, reason = "step durations are only reported, never asserted")]
     fn run_timed(&self, name: &str, command: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
         let started = Instant::now();
         let command_line = command.join(" ");
@@ -179,6 +179,6 @@ mod tests {
         let run = |name, command: &[&str]| steps.run(name, command);
         let (one, other) = steps.in_parallel(|| run("one", &["true"]), || run("other", &["false"]));
         assert!(one.is_ok() && other.is_err());
-        assert_eq!(steps.timings.lock().expect("nothing panicked").len(), 2);
+        assert_eq!(steps.timings.lock().expect("the lock should not be poisoned").len(), 2);
     }
 }

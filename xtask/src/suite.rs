@@ -33,9 +33,9 @@ const EXECUTABLES: [&str; 5] =
 
 /// A scenario that runs one of the crates' own tests, and so must come after them. Any earlier, it would time out
 /// waiting for the compiler.
-const RUN_LAST_SCENARIO: &str = "every_api_and_version_answers_as_kafka_does";
+const RUN_LAST_SCENARIO: &str = "every_api_and_version_responds_as_kafka_does";
 
-/// Runs the tests named in `args`, or all by default: `run_workspace_tests`, or one of `sim`, `fuzz`, `conformance` and `crash`
+/// Runs the tests named in `args`, or all by default: `workspace`, or one of `sim`, `fuzz`, `conformance` and `crash`
 /// with optional test name filters.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = Steps::new(root);
@@ -88,7 +88,8 @@ pub(crate) fn run_all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), Str
 
 /// Downloads the clients before the harnesses need them. Tests report any that are unavailable.
 fn fetch_external_tools(steps: &Steps<'_>) -> Result<(), String> {
-    let this = std::env::current_exe().map_err(|error| format!("the path of this program: {error}"))?;
+    let this =
+        std::env::current_exe().map_err(|error| format!("failed to get the path of the xtask binary: {error}"))?;
     steps.run("peers", &[&this.display().to_string(), "peers"])
 }
 

@@ -89,7 +89,7 @@ impl TestCounts {
             return Err("no test ran".to_owned());
         }
         if ci && !self.skipped.is_empty() {
-            return Err(format!("{} tests were skipped, and CI=true lets none be", self.skipped.len()));
+            return Err(format!("{} tests were skipped, which is not allowed with CI=true", self.skipped.len()));
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use std::process::Command;
 /// A rule violation: its location and how to fix it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// `path` or `path:start_line`, relative to the repository root.
+    /// `path` or `path:line`, relative to the repository root.
     pub(crate) location: String,
     /// The problem and its fix.
     pub(crate) message: String,
@@ -73,8 +73,8 @@ fn report(findings: &[Finding], files: usize) -> Result<(), String> {
         let kind = if finding.warning { "wish" } else { "broken" };
         println!("{kind}: {}: {}", finding.location, finding.message);
     }
-    println!("tidy: {files} files, {broken} broken rules, {} wishes", findings.len() - broken);
-    if broken == 0 { Ok(()) } else { Err(format!("{broken} rules are broken (listed above)")) }
+    println!("tidy: {files} files, {broken} violations, {} warnings", findings.len() - broken);
+    if broken == 0 { Ok(()) } else { Err(format!("{broken} rule violations (listed above)")) }
 }
 
 /// Returns tracked files and new files that are not ignored, so that violations show up before a commit.

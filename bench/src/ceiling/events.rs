@@ -24,7 +24,7 @@ struct Connection {
 
 /// Serves every connection until the process is killed.
 pub fn serve(listener: &TcpListener, broker: &Arc<Broker>) -> Result<(), TestError> {
-    listener.set_nonblocking(true).context("the listener")?;
+    listener.set_nonblocking(true).context("making the listener non-blocking")?;
     let epoll = epoll::create(CreateFlags::CLOEXEC).context("epoll")?;
     epoll::add(&epoll, listener, EventData::new_u64(LISTENER), EventFlags::IN).context("epoll")?;
     let mut connections: Vec<Option<Connection>> = Vec::new();
@@ -41,7 +41,7 @@ pub fn serve(listener: &TcpListener, broker: &Arc<Broker>) -> Result<(), TestErr
             if event.data.u64() == LISTENER {
                 while let Ok((stream, _)) = listener.accept() {
                     stream.set_nodelay(true).context("TCP_NODELAY")?;
-                    stream.set_nonblocking(true).context("a connection")?;
+                    stream.set_nonblocking(true).context("making a connection non-blocking")?;
                     let id = EventData::new_u64(connections.len() as u64);
                     epoll::add(&epoll, &stream, id, EventFlags::IN).context("epoll")?;
                     connections.push(Some(Connection { stream, session: Session::new(broker, true) }));
@@ -119,10 +119,10 @@ fn complete_waiting_fetches(
 }
 
 fn copy_file_range(session: &mut Session, file: &std::fs::File, from: u64, length: usize) -> Result<(), TestError> {
-    assert!(length <= MAX_COPY_BYTES, "{length} bytes asked of the event loop");
+    assert!(length <= MAX_COPY_BYTES, "a fetch of {length} bytes is too large for the event loop");
     let start = session.output.len();
     session.output.resize(start + length, 0);
-    file.read_exact_at(&mut session.output[start..], from).context("reading a slice")
+    file.read_exact_at(&mut session.output[start..], from).context("reading a file range")
 }
 
 /// Sends the pending responses, which are small enough for the socket buffer. Returns whether the peer is still

@@ -108,7 +108,7 @@ impl Broker {
         lock(&self.topics).get(name).map(Arc::clone)
     }
 
-    /// Writes the placed batches, syncs them as configured, and makes them visible to consumers.
+    /// Writes the pending batches, syncs them as configured, and makes them visible to consumers.
     pub fn commit(&self, buffer: &[u8], batches: &mut Vec<PendingBatch>) -> Result<(), TestError> {
         if batches.is_empty() {
             return Ok(());
@@ -120,7 +120,7 @@ impl Broker {
         self.sync_and_publish(batches)
     }
 
-    /// Writes the placed batches. This is the first half of [`Broker::commit`] when it syncs.
+    /// Writes the pending batches. This is the first half of [`Broker::commit`] when it syncs.
     pub fn write(&self, buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
         if self.disk == Disk::Discard { Ok(()) } else { append(buffer, batches) }
     }
@@ -179,7 +179,7 @@ fn write(file: &File, slices: &[IoSlice<'_>], position: u64) -> Result<u64, Test
     if written == total_bytes {
         Ok(written as u64)
     } else {
-        Err(TestError::Failed(format!("{written} of {total_bytes} bytes written")))
+        Err(TestError::Failed(format!("short write: {written} of {total_bytes} bytes")))
     }
 }
 
@@ -202,7 +202,7 @@ impl Partition {
         range: Range<usize>,
     ) -> Result<(i64, PendingBatch), TestError> {
         let batch = &mut buffer[range.clone()];
-        let count = batch::first_batch(batch).ok_or_else(|| TestError::Failed("a torn batch".to_owned()))?.count;
+        let count = batch::first_batch(batch).ok_or_else(|| TestError::Failed("incomplete batch".to_owned()))?.count;
         let mut inner = lock(&self.inner);
         let (position, base) = (inner.bytes, inner.next);
         inner.bytes += batch.len() as u64;

@@ -136,7 +136,7 @@ mod tests {
         let (round_bytes, until) =
             (5 * batch.len() as u64, StopCondition::new(CLIENT_DEADLINE, 12 * batch.len() as u64));
         batch[100] ^= 1;
-        assert!(replicate(&paths, &batch, 5, &until).is_err(), "a damaged batch was taken");
+        assert!(replicate(&paths, &batch, 5, &until).is_err(), "a corrupt batch should be rejected");
         batch[100] ^= 1;
         let counts = replicate(&paths, &batch, 5, &until).unwrap();
         assert_eq!((counts.requests, counts.bytes), (3, 3 * round_bytes));

@@ -105,7 +105,7 @@ impl Session {
             return Ok(None);
         }
         let size = usize::try_from(int32(&self.buffer, self.start).unwrap_or(-1)).unwrap_or(usize::MAX);
-        ensure((8..=FRAME_BYTES_MAX).contains(&size), || format!("a frame of {size} bytes"))?;
+        ensure((8..=FRAME_BYTES_MAX).contains(&size), || format!("invalid frame size: {size} bytes"))?;
         if self.end - self.start < 4 + size {
             return Ok(None);
         }
@@ -150,7 +150,7 @@ impl Session {
         let mut reader = Reader::new(&self.buffer[body.clone()]);
         reader.string()?; // transactional id
         let (acks, _, topics) = (reader.i16()?, reader.i32()?, reader.count()?);
-        ensure(topics == 1, || format!("{topics} topics in a Produce"))?;
+        ensure(topics == 1, || format!("expected one topic in the Produce request, got {topics}"))?;
         let name = reader.string()?.to_vec();
         let (partitions, mut at) = (reader.count()?, body.start + reader.position);
         let topic = self.topic(&name)?;
@@ -160,12 +160,12 @@ impl Session {
             let index = int32(&self.buffer, at).unwrap_or(-1);
             let length = usize::try_from(int32(&self.buffer, at + 4).unwrap_or(-1)).unwrap_or(0);
             let range = at + 8..at + 8 + length;
-            ensure(range.end <= body.end, || "a batch beyond its frame".to_owned())?;
+            ensure(range.end <= body.end, || "a batch extends past the end of its frame".to_owned())?;
             at = range.end;
             let partition = partition_at(&topic, index)?;
             let is_complete = self.broker.disk == Disk::Discard
                 || batch::first_batch(&self.buffer[range.clone()]).is_some_and(|batch| batch.has_valid_crc());
-            ensure(is_complete, || "a batch with another checksum".to_owned())?;
+            ensure(is_complete, || "a batch is incomplete or has an invalid checksum".to_owned())?;
             let (base, pending) = partition.reserve_batch(&mut self.buffer, range)?;
             self.pending_batches.push(pending);
             out.i32(index).i16(0).i64(base).i64(-1).i64(0);
@@ -185,10 +185,10 @@ impl Session {
         let max_wait = Duration::from_millis(u64::try_from(reader.i32()?).unwrap_or(0));
         reader.position += 4 + 4 + 1 + 4 + 4; // min bytes, max bytes, isolation, session id and epoch
         let topics = reader.count()?;
-        ensure(topics == 1, || format!("{topics} topics in a Fetch"))?;
+        ensure(topics == 1, || format!("expected one topic in the Fetch request, got {topics}"))?;
         let name = reader.string()?.to_vec();
         let partitions = reader.count()?;
-        ensure(partitions == 1, || format!("{partitions} partitions in a Fetch"))?;
+        ensure(partitions == 1, || format!("expected one partition in the Fetch request, got {partitions}"))?;
         let (index, _, offset, _) = (reader.i32()?, reader.i32()?, reader.i64()?, reader.i64()?);
         let max_bytes = u64::try_from(reader.i32()?).unwrap_or(0);
         let topic = self.topic(&name)?;
@@ -255,7 +255,7 @@ impl Session {
                     out.null();
                 }
             }
-            other => return fail(format!("API {other} is not measured")),
+            other => return fail(format!("the ceiling does not support API key {other}")),
         }
         self.output = out.0;
         self.size(start, 0);
@@ -283,14 +283,14 @@ impl Session {
                 self.cached_topic = Some((name.to_vec(), Arc::clone(&topic)));
                 Ok(topic)
             }
-            None => fail(format!("no topic {}", String::from_utf8_lossy(name))),
+            None => fail(format!("unknown topic {}", String::from_utf8_lossy(name))),
         }
     }
 }
 
 fn partition_at(topic: &Topic, index: i32) -> Result<&Arc<Partition>, TestError> {
     let found = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
-    found.ok_or_else(|| TestError::Failed(format!("no partition {index}")))
+    found.ok_or_else(|| TestError::Failed(format!("unknown partition {index}")))
 }
 
 /// Handles Metadata v0 to v4.

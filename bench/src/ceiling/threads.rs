@@ -179,7 +179,7 @@ impl BlockingConnection for TcpStream {
         let mut left = length;
         while left > 0 {
             match rustix::fs::sendfile(&*self, file, Some(&mut from), left) {
-                Ok(0) => return Err(TestError::Failed("sendfile found the end of the file".to_owned())),
+                Ok(0) => return Err(TestError::Failed("sendfile reached the end of the file unexpectedly".to_owned())),
                 Ok(sent) => left -= sent,
                 // The consumer has disconnected, as it does at the end of its round.
                 Err(_) => return Ok(false),
@@ -197,7 +197,7 @@ impl BlockingConnection for StreamOwned<ServerConnection, TcpStream> {
         let mut left = length;
         while left > 0 && sent.is_ok() {
             let some = left.min(TLS_CHUNK_BYTES);
-            file.read_exact_at(&mut buffer[..some], from).context("reading a slice")?;
+            file.read_exact_at(&mut buffer[..some], from).context("reading a file range")?;
             sent = self.write_all(&buffer[..some]);
             from += some as u64;
             left -= some;

@@ -110,7 +110,7 @@ impl Counted {
     /// Stops the node and reads the counts.
     pub fn finish(self) -> Result<ProfileCounts, TestError> {
         let status = self.process.terminate(DEADLINE)?;
-        ensure(status.success(), || format!("SIGTERM ended it with {status}"))?;
+        ensure(status.success(), || format!("the node exited with {status} after SIGTERM"))?;
         let counts = await_counts(self.profiler, &self.output)?;
         std::fs::remove_dir_all(&self.data).context(self.data.display())?;
         Ok(counts)
@@ -199,9 +199,9 @@ mod tests {
 
     #[test]
     fn strace_rows_are_parsed_with_and_without_errors() {
-        let busy = parse_strace(TABLE).expect("it is whole");
+        let busy = parse_strace(TABLE).expect("the complete table should parse");
         assert_eq!((busy.total, busy.by_name["recvfrom"]), (350, 150));
-        let idle = parse_strace(&TABLE.replace("200", "100")).expect("it is whole");
+        let idle = parse_strace(&TABLE.replace("200", "100")).expect("the complete table should parse");
         let each = busy.per_request(&idle, 100);
         assert_eq!((each.total, each.format_breakdown().as_str()), (1.0, " (sendto 1.00)"));
     }

@@ -51,8 +51,8 @@ pub fn with_background_load<T>(
     })
 }
 
-/// Sleeps for `time`. Use it as the `request_kind` to measure the bystanders' baseline latency.
-#[expect(clippy::disallowed_methods, reason = "a node is measured meanwhile, in real time")]
+/// Sleeps for `time`. Pass it as the `work` of [`with_background_load`] to measure the bystanders' baseline latency.
+#[expect(clippy::disallowed_methods, reason = "the node is measured in real time during the sleep")]
 pub fn pause(time: Duration) -> Result<(), TestError> {
     std::thread::sleep(time);
     Ok(())
@@ -66,7 +66,7 @@ fn request_loop(address: &str, background: &BackgroundRequest, done: &AtomicBool
         let sent = now();
         let error = Reader::error_code_at(connection.round_trip(&mut request)?, background.error_code_position)?;
         counts.add(request.len(), now() - sent);
-        ensure(error == 0, || format!("{} answered error {error}", background.name))?;
+        ensure(error == 0, || format!("{} returned error {error}", background.name))?;
     }
     Ok(counts)
 }

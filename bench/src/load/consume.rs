@@ -1,5 +1,5 @@
-//! Consumers: a drain that only follows offsets, so that it uses little CPU, and a verifying reader that checks every
-//! byte.
+//! Consumers: a fast reader that only follows offsets, so that it uses little CPU, and a verifying reader that checks
+//! every byte.
 
 use super::stats::{LoadStats, StopCondition};
 use crate::connection::Connection;
@@ -26,15 +26,15 @@ pub fn fetched<'a>(reply: &'a [u8], topic: &str) -> Result<Fetched<'a>, TestErro
     // correlation id, throttle time, error, session, topics, name, partitions, index; then the error
     let error_at = 4 + 4 + 2 + 4 + 4 + 2 + topic.len() + 4 + 4;
     let errors = (reply.get(8..10), reply.get(error_at..error_at + 2));
-    ensure(errors == (Some(&[0, 0]), Some(&[0, 0])), || format!("Fetch answered errors {errors:?}"))?;
+    ensure(errors == (Some(&[0, 0]), Some(&[0, 0])), || format!("Fetch returned errors {errors:?}"))?;
     let high_watermark = int64(reply, error_at + 2).unwrap_or(0);
     // high watermark, last stable offset, log start offset, aborted transactions (none), preferred replica, records
     let aborted = int32(reply, error_at + 26).unwrap_or(0);
-    ensure(aborted <= 0, || format!("{aborted} aborted transactions in a log without any"))?;
+    ensure(aborted <= 0, || format!("expected no aborted transactions, got {aborted}"))?;
     let length = usize::try_from(int32(reply, error_at + 34).unwrap_or(0)).unwrap_or(0);
     match reply.get(error_at + 38..error_at + 38 + length) {
         Some(records) => Ok(Fetched { high_watermark, records }),
-        None => fail(format!("{length} bytes of records in a reply of {}", reply.len())),
+        None => fail(format!("{length} bytes of records do not fit in a response of {} bytes", reply.len())),
     }
 }
 
@@ -54,7 +54,7 @@ pub fn consume_repeatedly(
         let reply = connection.round_trip(&mut requests::fetch(topic, partition, offset, max_bytes))?;
         let found = fetched(reply, topic).context(format!("at offset {offset}"))?;
         let next = batch::for_each_batch(found.records, offset, |_| Ok(()))?;
-        ensure(next > offset, || format!("no whole batch at {offset} in {} bytes", found.records.len()))?;
+        ensure(next > offset, || format!("no complete batch at offset {offset} in {} bytes", found.records.len()))?;
         offset = if next >= found.high_watermark { 0 } else { next };
         time = now();
         counts.add(found.records.len(), time - sent);
@@ -86,15 +86,17 @@ pub fn check(address: &str, topic: &str, partition: i32, expected: &ExpectedLog)
     let (mut offset, mut batches) = (0, 0);
     let until = now() + VISIBILITY_TIMEOUT;
     while offset < expected.records {
-        let location = || format!("second reader at {topic}-{partition}, offset {offset}");
-        ensure(now() < until, || format!("{}: {} records were confirmed", location(), expected.records))?;
+        let location = || format!("verifying {topic}-{partition} at offset {offset}");
+        ensure(now() < until, || {
+            format!("{}: timed out waiting for {} acknowledged records", location(), expected.records)
+        })?;
         let reply = connection.round_trip(&mut requests::fetch(topic, partition, offset, VERIFY_FETCH_BYTES))?;
         let found = fetched(reply, topic).context(location())?;
         let next = batch::for_each_batch(found.records, offset, |view| {
-            ensure(view.has_valid_crc(), || format!("the batch at {} has another checksum", view.base))?;
+            ensure(view.has_valid_crc(), || format!("the batch at offset {} has an invalid checksum", view.base))?;
             let probe = view.base == 0;
             ensure(probe || expected.crc.is_none_or(|crc| crc == view.crc()), || {
-                format!("the batch at {} holds other bytes than were sent", view.base)
+                format!("the batch at offset {} differs from the one that was sent", view.base)
             })?;
             batches += u64::from(!probe);
             Ok(())
@@ -103,7 +105,12 @@ pub fn check(address: &str, topic: &str, partition: i32, expected: &ExpectedLog)
     }
     ensure(
         offset == expected.records && expected.batches.is_none_or(|expected_batches| expected_batches == batches),
-        || format!("{topic}-{partition} holds {offset} records in {batches} batches, not {}", expected.records),
+        || {
+            format!(
+                "{topic}-{partition} has {offset} records in {batches} batches, expected {} records",
+                expected.records
+            )
+        },
     )
 }
 
@@ -126,7 +133,7 @@ mod tests {
         let found = fetched(&bytes, "t").expect("well-formed");
         assert_eq!((found.high_watermark, found.records), (9, &b"abc"[..]));
         assert!(fetched(&fetch_response(1, b""), "t").is_err());
-        assert!(fetched(&bytes[..bytes.len() - 1], "t").is_err(), "a byte is missing");
+        assert!(fetched(&bytes[..bytes.len() - 1], "t").is_err(), "a truncated response should be rejected");
     }
 
     #[test]

@@ -47,10 +47,12 @@ pub fn run_sequential(address: &str, plan: &Plan<'_>, time: Duration) -> Result<
             let next = read_fetch_response(&mut consumer, plan, offset)?;
             let arrived = now();
             if next > offset {
-                ensure(next == offset + 1, || format!("{next} is next after {offset}"))?;
+                ensure(next == offset + 1, || {
+                    format!("expected one record at offset {offset}, but the next offset is {next}")
+                })?;
                 break arrived;
             }
-            ensure(arrived - sent < DELIVERY_TIMEOUT, || format!("record {offset} does not arrive"))?;
+            ensure(arrived - sent < DELIVERY_TIMEOUT, || format!("timed out waiting for record {offset}"))?;
             consumer.send(&mut requests::fetch(plan.topic, 0, offset, FETCH_BYTES))?;
         };
         read_produce_ack(&mut producer, plan)?;
@@ -71,7 +73,7 @@ pub fn run_at_fixed_rate(address: &str, plan: &Plan<'_>, count: u32, gap: Durati
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| {
             // Linux lets a thread oversleep by its timer slack, which defaults to 50 us.
-            rustix::thread::set_current_timer_slack(NonZeroU64::new(1)).context("timer slack")?;
+            rustix::thread::set_current_timer_slack(NonZeroU64::new(1)).context("setting the timer slack")?;
             let mut produce = requests::produce(plan.topic, plan.acks, 0..1, &batch);
             for index in 0..count {
                 sleep_until(first + gap * index);
@@ -93,7 +95,7 @@ pub fn run_at_fixed_rate(address: &str, plan: &Plan<'_>, count: u32, gap: Durati
             }
             offset = next;
             let last = first + gap * count;
-            ensure(arrived < last + DELIVERY_TIMEOUT, || format!("record {offset} does not arrive"))?;
+            ensure(arrived < last + DELIVERY_TIMEOUT, || format!("timed out waiting for record {offset}"))?;
         }
         for thread in [sending, confirming] {
             thread.join().map_err(|_| TestError::Failed("a sender's thread panicked".to_owned()))??;
@@ -106,14 +108,16 @@ pub fn run_at_fixed_rate(address: &str, plan: &Plan<'_>, count: u32, gap: Durati
 fn read_fetch_response(consumer: &mut Connection, plan: &Plan<'_>, offset: i64) -> Result<i64, TestError> {
     let found = fetched(consumer.read_response()?, plan.topic)?;
     batch::for_each_batch(found.records, offset, |view| {
-        ensure(view.has_valid_crc() && view.count == 1, || format!("the batch at {} is another one", view.base))
+        ensure(view.has_valid_crc() && view.count == 1, || {
+            format!("the batch at offset {} is corrupt or does not have exactly one record", view.base)
+        })
     })
 }
 
 fn read_produce_ack(producer: &mut Connection, plan: &Plan<'_>) -> Result<(), TestError> {
     let error_at = 4 + 4 + 2 + plan.topic.len() + 4 + 4;
     let error = producer.read_response()?.get(error_at..error_at + 2);
-    ensure(error == Some(&[0, 0]), || format!("Produce answered error {error:?}"))
+    ensure(error == Some(&[0, 0]), || format!("Produce returned error {error:?}"))
 }
 
 fn spin_until(time: Instant) {
@@ -122,7 +126,7 @@ fn spin_until(time: Instant) {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "a schedule of real time is this load's purpose")]
+#[expect(clippy::disallowed_methods, reason = "this load sends on a real-time schedule")]
 fn sleep_until(time: Instant) {
     std::thread::sleep(time.saturating_duration_since(now()));
 }

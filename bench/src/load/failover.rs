@@ -39,9 +39,11 @@ impl Producer {
         let mut command = Command::new(external_tools::python()?);
         command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/failover.py"));
         command.args([bootstrap, topic, &partitions.to_string()]).args(configs);
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("starting the load")?;
+        let mut process =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("starting the producer process")?;
         let pipes = process.stdin.take().zip(process.stdout.take());
-        let (stdin, stdout) = pipes.ok_or_else(|| TestError::Failed("the load has no pipes".to_owned()))?;
+        let (stdin, stdout) =
+            pipes.ok_or_else(|| TestError::Failed("the producer process has no stdin or stdout pipe".to_owned()))?;
         Ok(Producer { process, stdin, stdout: BufReader::new(stdout) })
     }
 
@@ -60,15 +62,15 @@ impl Producer {
         let checked: LossCheckResult = self.send_command("check")?;
         let Producer { mut process, stdin, stdout } = self;
         drop((stdin, stdout));
-        let status = process.wait().context("the load's end")?;
-        ensure(status.success(), || format!("the load ended with {status}"))?;
+        let status = process.wait().context("waiting for the producer process to exit")?;
+        ensure(status.success(), || format!("the producer process exited with {status}"))?;
         ensure(checked.lost == 0 && checked.doubled == 0, || format!("{checked:?}"))
     }
 
     fn send_command<T: DeserializeOwned>(&mut self, command: &str) -> Result<T, TestError> {
-        writeln!(self.stdin, "{command}").context("asking the load")?;
+        writeln!(self.stdin, "{command}").context("sending a command to the producer process")?;
         let mut response = String::new();
-        self.stdout.read_line(&mut response).context("the load's answer")?;
+        self.stdout.read_line(&mut response).context("reading the producer process's response")?;
         serde_json::from_str(&response)
             .map_err(|error| TestError::Failed(format!("{command}: {error}: `{}`", response.trim())))
     }

@@ -56,7 +56,7 @@ impl ConnectionSet {
                 stream.write_all(&first).context("sending")?;
                 wire::read_frame(&mut stream)?;
             }
-            stream.set_nonblocking(true).context("a connection")?;
+            stream.set_nonblocking(true).context("making a connection non-blocking")?;
             epoll::add(&storm.epoll, &stream, EventData::new_u64(index as u64), EventFlags::IN).context("epoll")?;
             storm.clients.push(Client { stream, sent_at: now(), correlation_id: 0, response: Vec::new() });
         }
@@ -76,7 +76,7 @@ impl ConnectionSet {
         while open > 0 {
             events.clear();
             let ready = epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut events), Some(&silence));
-            ensure(ready.context("epoll")? > 0, || format!("{open} requests are not answered"))?;
+            ensure(ready.context("epoll")? > 0, || format!("timed out waiting for {open} responses"))?;
             for event in &events {
                 let client = &mut self.clients[event.data.u64() as usize];
                 if !client.receive(&self.response)? {
@@ -117,8 +117,10 @@ impl Client {
         if self.response.len() < 8 + expected.len() {
             return Ok(false);
         }
-        ensure(int32(&self.response, 4) == Some(self.correlation_id), || "an answer to another request".to_owned())?;
-        ensure(&self.response[8..] == expected, || "an answer that differs from the first".to_owned())?;
+        ensure(int32(&self.response, 4) == Some(self.correlation_id), || {
+            "a response has the wrong correlation ID".to_owned()
+        })?;
+        ensure(&self.response[8..] == expected, || "a response differs from the first one".to_owned())?;
         Ok(true)
     }
 }
@@ -129,7 +131,7 @@ fn check_metadata(reply: &[u8]) -> Result<(), TestError> {
     reply.i32()?;
     reply.i32()?;
     let brokers = reply.count()?;
-    ensure(brokers == 1, || format!("Metadata names {brokers} brokers"))?;
+    ensure(brokers == 1, || format!("expected one broker in the Metadata response, got {brokers}"))?;
     reply.i32()?; // node
     reply.string()?; // host
     reply.i32()?; // port
@@ -137,5 +139,5 @@ fn check_metadata(reply: &[u8]) -> Result<(), TestError> {
     reply.string()?; // cluster id
     reply.i32()?; // controller
     let topics = reply.count()?;
-    ensure(topics == 0, || format!("Metadata names {topics} topics, none was asked for"))
+    ensure(topics == 0, || format!("expected no topics in the Metadata response, got {topics}"))
 }

@@ -88,7 +88,7 @@ pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(),
             return Ok(());
         }
         ensure(COORDINATOR_NOT_READY_ERRORS.contains(&error) && now() < until, || {
-            format!("FindCoordinator answered error {error}")
+            format!("FindCoordinator returned error {error}")
         })?;
     }
 }
@@ -150,7 +150,7 @@ impl<'a> Member<'a> {
                 Ok(connection) => self.run_phases(part, connection, topic, crowd, &mut done),
                 Err(_) => Ok(()),
             };
-            record_result(result.context(format!("group {}, part {part}", self.group)));
+            record_result(result.context(format!("group {}, phase {part}", self.group)));
         }
         record_result(connection.map(|_| ()));
         first.map_or(Ok(done), Err)
@@ -192,7 +192,7 @@ impl<'a> Member<'a> {
     fn leave(&self, connection: &mut Connection) -> Result<(), TestError> {
         let error =
             Reader::error_code_at(connection.round_trip(&mut requests::leave_group(&self.group, &self.id))?, 8)?;
-        ensure(error == 0, || format!("LeaveGroup answered error {error}"))
+        ensure(error == 0, || format!("LeaveGroup returned error {error}"))
     }
 
     /// Rejoins until the leader's assignment shows that the group is complete.
@@ -203,7 +203,7 @@ impl<'a> Member<'a> {
         until: Instant,
     ) -> Result<(), TestError> {
         loop {
-            ensure(now() < until, || "it is not complete in time".to_owned())?;
+            ensure(now() < until, || "timed out waiting for all members to join".to_owned())?;
             let Some(others) = self.join(connection)? else { continue };
             // The leader sends the group size to every member.
             let size = (others.len() as u32).to_be_bytes().to_vec();
@@ -213,7 +213,7 @@ impl<'a> Member<'a> {
             match Reader::error_code_at(reply, 8)? {
                 0 => {}
                 REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => continue,
-                error => return fail(format!("SyncGroup answered error {error}")),
+                error => return fail(format!("SyncGroup returned error {error}")),
             }
             let mut assignment = Reader::new(reply);
             assignment.position = 10;
@@ -232,7 +232,7 @@ impl<'a> Member<'a> {
             0 => {}
             REBALANCE_IN_PROGRESS => return Ok(None),
             error if COORDINATOR_NOT_READY_ERRORS.contains(&error) => return Ok(None),
-            error => return fail(format!("JoinGroup answered error {error}")),
+            error => return fail(format!("JoinGroup returned error {error}")),
         }
         self.generation = reply.i32()?;
         reply.string()?; // protocol
@@ -249,19 +249,19 @@ impl<'a> Member<'a> {
     /// Heartbeats until the next member's JoinGroup is noticed.
     fn await_rebalance(&self, connection: &mut Connection, until: Instant) -> Result<(), TestError> {
         loop {
-            ensure(now() < until, || "nobody else joins in time".to_owned())?;
+            ensure(now() < until, || "timed out waiting for another member to join".to_owned())?;
             let request = &mut requests::heartbeat(&self.group, self.generation, &self.id);
             match Reader::error_code_at(connection.round_trip(request)?, 8)? {
                 0 => heartbeat_backoff(),
                 REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => return Ok(()),
-                error => return fail(format!("Heartbeat answered error {error}")),
+                error => return fail(format!("Heartbeat returned error {error}")),
             }
         }
     }
 }
 
 /// Pauses between heartbeats of an incomplete group. Otherwise the heartbeats, not the joins, would be the load.
-#[expect(clippy::disallowed_methods, reason = "a client's pause between heartbeats, in real time")]
+#[expect(clippy::disallowed_methods, reason = "clients pause between heartbeats in real time")]
 fn heartbeat_backoff() {
     std::thread::sleep(Duration::from_millis(2));
 }
@@ -276,7 +276,7 @@ fn send_repeatedly(
     let (started, mut count) = (now(), 0);
     while now() - started < time {
         let error = error(connection.round_trip(request)?)?;
-        ensure(error == 0, || format!("answered error {error}"))?;
+        ensure(error == 0, || format!("the broker returned error {error}"))?;
         count += 1;
     }
     Ok((count, now() - started))

@@ -45,7 +45,7 @@ pub fn run_pipelined(address: &str, plan: &Plan<'_>, until: &StopCondition) -> R
         let reply = connection.read_response()?;
         time = now();
         let error = reply.get(error_at..error_at + 2);
-        ensure(error == Some(&[0, 0]), || format!("Produce answered error {error:?}"))?;
+        ensure(error == Some(&[0, 0]), || format!("Produce returned error {error:?}"))?;
         counts.add(plan.batch.len(), time - sent);
     }
 }
@@ -70,8 +70,10 @@ pub fn run_all_partitions(address: &str, plan: &Plan<'_>, until: &StopCondition)
         let results = admin::parse_produce_errors(connection.round_trip(&mut request)?)?;
         let time = now();
         let failed = results.iter().find(|(_, error)| *error != 0);
-        ensure(failed.is_none(), || format!("Produce answered (partition, error) {failed:?}"))?;
-        ensure(results.len() == plan.partitions.len(), || format!("{} partitions answered", results.len()))?;
+        ensure(failed.is_none(), || format!("Produce returned (partition, error) {failed:?}"))?;
+        ensure(results.len() == plan.partitions.len(), || {
+            format!("unexpected number of partitions in the response: {}", results.len())
+        })?;
         counts.add(plan.batch.len() * results.len(), time - sent);
         if until.is_reached(time, counts.bytes) {
             return Ok(counts);

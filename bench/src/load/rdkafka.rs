@@ -35,7 +35,7 @@ pub fn produce(
     command.args([address, topic, &time.as_secs_f64().to_string(), &record.to_string(), &acks.to_string(), "5"]);
     let results: ScriptResults = serde_json::from_str(run(&mut command, DEADLINE)?.stdout_text().trim())
         .map_err(|error| TestError::Failed(error.to_string()))
-        .context("what librdkafka's load says")?;
-    ensure(results.errors == 0, || format!("{} records were refused", results.errors))?;
+        .context("parsing the output of the librdkafka producer")?;
+    ensure(results.errors == 0, || format!("failed to deliver {} records", results.errors))?;
     Ok(results)
 }

@@ -66,7 +66,7 @@ pub fn elect_preferred_leaders(address: &str, topic: &str, partitions: i32) -> R
         poll_until(&admin, topic, partitions, is_fully_replicated).await?;
         let all: Vec<(String, i32)> = (0..partitions).map(|partition| (topic.to_owned(), partition)).collect();
         if let Some(error) = admin.elect_leaders(Some(&all), false).await?.first() {
-            return Err(Error::Invalid(format!("a preferred leader is not elected: {error:?}")));
+            return Err(Error::Invalid(format!("failed to elect a preferred leader: {error:?}")));
         }
         let is_preferred = |partition: &PartitionMetadata| partition.replicas.first() == Some(&partition.leader);
         poll_until(&admin, topic, partitions, is_preferred).await.map(drop)
@@ -107,7 +107,9 @@ async fn poll_until(
                 return Ok(found);
             }
             Err(error) if now() > until => return Err(error),
-            Ok(_) if now() > until => return Err(Error::Invalid(format!("{topic} never becomes what it should"))),
+            Ok(_) if now() > until => {
+                return Err(Error::Invalid(format!("timed out waiting for {topic} to reach the expected state")));
+            }
             // Polling thousands of partitions must not take a core away from the brokers.
             _ => tokio::time::sleep(POLL_INTERVAL.max((now() - started) * 3)).await,
         }

@@ -95,7 +95,7 @@ pub fn consume(
         }
         Ok(count)
     })?;
-    started.context("the start of the clock").map(|()| count)
+    started.context("starting the measurement").map(|()| count)
 }
 
 async fn read(mut member: ShareConsumer, ready: Rc<Barrier>, time: Duration) -> Result<u64, Error> {

@@ -28,7 +28,7 @@ pub struct Plan<'a> {
 
 /// Runs `job` on its own event loop.
 pub(super) fn block_on<T>(job: impl Future<Output = Result<T, Error>>) -> Result<T, TestError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("a runtime")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("creating a runtime")?;
     runtime.block_on(tokio::task::LocalSet::new().run_until(job)).map_err(|error| TestError::Failed(error.to_string()))
 }
 

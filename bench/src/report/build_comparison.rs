@@ -28,9 +28,10 @@ pub fn write_section(run: &Report, out: &mut String) {
     }
     if !lines.is_empty() {
         out.push_str(
-            "## Beside the other build\n\nEach ratio is the median of our rounds divided by the other build's. In brackets is the range that holds \
-             the true median with a confidence of 99 %, from 7 rounds on. A verdict is given where 1 is outside of it.\n\n\
-             | case | node | figure | ratio | second figure | ratio | least MiB: ours, the other's |\n|---|---|---|---|---|---|---|\n",
+            "## Comparison with the other build\n\nEach ratio is the median of this build's rounds divided by the \
+             other build's. With 7 or more rounds, the 99% confidence interval of the median is in parentheses. A \
+             result is marked better or worse if the interval excludes 1.\n\n| case | node | metric | ratio | second \
+             metric | ratio | lowest MiB: this build, other build |\n|---|---|---|---|---|---|---|\n",
         );
         let _ = writeln!(out, "{lines}");
     }

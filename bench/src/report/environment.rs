@@ -90,7 +90,7 @@ impl RunEnvironment {
                 .and_then(|first| first.parse().ok())
                 .unwrap_or(f64::NAN),
             thalweg: format!("{version}, commit {}, profile {profile}", command_output(&mut describe)),
-            kafka: if options.include_kafka { kafka } else { "not asked for".to_owned() },
+            kafka: if options.include_kafka { kafka } else { "not included".to_owned() },
         })
     }
 }
@@ -109,7 +109,7 @@ fn congestion_control() -> String {
 
 fn describe_machine() -> Result<String, TestError> {
     let cpus = std::fs::read_to_string("/proc/cpuinfo").context("/proc/cpuinfo")?;
-    let name = cpus.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or("an unnamed CPU");
+    let name = cpus.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or("unknown CPU");
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let memory = std::fs::read_to_string("/proc/meminfo").context("/proc/meminfo")?;
     let kib = memory.split_whitespace().nth(1).and_then(|kib| kib.parse::<f64>().ok()).unwrap_or(0.0);

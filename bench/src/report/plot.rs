@@ -66,12 +66,12 @@ const DURABLE_CASES: [&str; 3] = ["durable-depth-1", "durable-depth-64", "durabl
 pub fn render_all(run: &Report) -> Vec<Plot> {
     let requests = [&PARTITION_CASES[..], &RPC_CASES[..]].concat();
     let plots = [
-        BarChart::from_report(run, "rate.svg", "Streams, best round", false, &STREAMS, RATE),
-        BarChart::from_report(run, "cpu-per-gb.svg", "CPU time for a gigabyte, best round", true, &STREAMS, CPU_BYTES),
+        BarChart::from_report(run, "rate.svg", "Throughput, best round", false, &STREAMS, RATE),
+        BarChart::from_report(run, "cpu-per-gb.svg", "CPU time per GB, best round", true, &STREAMS, CPU_BYTES),
         BarChart::from_report(
             run,
             "cpu-per-request.svg",
-            "CPU time of a small batch or request, best round",
+            "CPU time per small batch or request, best round",
             true,
             &requests,
             CPU_REQUEST,
@@ -79,7 +79,7 @@ pub fn render_all(run: &Report) -> Vec<Plot> {
         BarChart::from_report(
             run,
             "durable.svg",
-            "Batches of 1 KiB on disk before the answer, best round",
+            "1 KiB batches synced to disk before the response, best round",
             true,
             &DURABLE_CASES,
             REQUESTS,
@@ -87,12 +87,19 @@ pub fn render_all(run: &Report) -> Vec<Plot> {
         BarChart::from_report(
             run,
             "latency.svg",
-            "Median time to the answer or the reader, best round",
+            "Median latency to the response or the consumer, best round",
             true,
             &LATENCY_CASES,
             P50,
         ),
-        BarChart::from_report(run, "start.svg", "Start to the first answer, best start", true, &STARTUP_CASES, START),
+        BarChart::from_report(
+            run,
+            "start.svg",
+            "Time from startup to the first response, best round",
+            true,
+            &STARTUP_CASES,
+            START,
+        ),
     ];
     plots.into_iter().filter(|bars| !bars.groups.is_empty()).map(BarChart::draw).collect()
 }

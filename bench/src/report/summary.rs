@@ -55,10 +55,10 @@ pub fn headline_metrics(row: &Row) -> Option<(&'static BenchMetric, &'static Ben
 /// Writes the summary section with its table.
 pub fn write_section(run: &Report, out: &mut String) {
     out.push_str(
-        "## At a glance\n\nThalweg's best round of each case, and how many times the ceiling's and Kafka's best round it is: of rates more is better, of times \
-         and of CPU less is.\n\n\
-         | case | figure | Thalweg | : ceiling | : Kafka | second figure | : ceiling | : Kafka | took |\n\
-         |---|---|---|---|---|---|---|---|---|\n",
+        "## At a glance\n\nThalweg's best round of each case, and its ratio to the best round of the ceiling and of \
+         Kafka. Higher is better for rates; lower is better for times and CPU.\n\n| case | metric | Thalweg | vs. \
+         ceiling | vs. Kafka | second metric | vs. ceiling | vs. Kafka | duration \
+         |\n|---|---|---|---|---|---|---|---|---|\n",
     );
     for row in &run.rows {
         let Some((metric, cost)) = headline_metrics(row) else { continue };

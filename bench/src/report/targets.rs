@@ -64,75 +64,89 @@ pub fn all() -> impl Iterator<Item = &'static Target> {
 }
 
 const SINGLE_NODE_TARGETS: &[Target] = &[
-    target("ingest-64k", "64 KiB batches, acks=1: MB/s, of the ceiling's", AtLeast(0.6), |run| {
+    target("ingest-64k", "64 KiB batches, acks=1: MB/s relative to the ceiling", AtLeast(0.6), |run| {
         ratio(run, "ingest-64k", RATE, CEILING)
     }),
-    target("ingest-64k", "the same: CPU per GB, of the ceiling's", AtMost(1.6), |run| {
+    target("ingest-64k", "same case: CPU per GB relative to the ceiling", AtMost(1.6), |run| {
         ratio(run, "ingest-64k", CPU_BYTES, CEILING)
     }),
-    target("ingest-64k", "the same: CPU above the ceiling, of what Kafka's is above it", AtMost(0.2), |run| {
-        relative_overhead(run, "ingest-64k", CPU_BYTES)
-    }),
-    target("ingest-1k", "1 KiB batches, acks=1: batches/s, of the ceiling's", AtLeast(0.6), |run| {
+    target(
+        "ingest-64k",
+        "same case: CPU overhead above the ceiling, relative to Kafka's overhead",
+        AtMost(0.2),
+        |run| relative_overhead(run, "ingest-64k", CPU_BYTES),
+    ),
+    target("ingest-1k", "1 KiB batches, acks=1: batches/s relative to the ceiling", AtLeast(0.6), |run| {
         ratio(run, "ingest-1k", REQUESTS, CEILING)
     }),
-    target("ingest-1k", "the same: CPU per batch, of the ceiling's", AtMost(2.0), |run| {
+    target("ingest-1k", "same case: CPU per batch relative to the ceiling", AtMost(2.0), |run| {
         ratio(run, "ingest-1k", CPU_REQUEST, CEILING)
     }),
-    target("ingest-1k", "the same: CPU above the ceiling, of what Kafka's is above it", AtMost(0.2), |run| {
-        relative_overhead(run, "ingest-1k", CPU_REQUEST)
-    }),
-    target("tail-fetch-1m-1", "fetch in slices of 1 MiB: MB/s, of the ceiling's", AtLeast(0.8), |run| {
+    target(
+        "ingest-1k",
+        "same case: CPU overhead above the ceiling, relative to Kafka's overhead",
+        AtMost(0.2),
+        |run| relative_overhead(run, "ingest-1k", CPU_REQUEST),
+    ),
+    target("tail-fetch-1m-1", "1 MiB fetches: MB/s relative to the ceiling", AtLeast(0.8), |run| {
         ratio(run, "tail-fetch-1m-1", RATE, CEILING)
     }),
-    target("tail-fetch-1m-1", "the same: CPU per GB, of the ceiling's", AtMost(1.5), |run| {
+    target("tail-fetch-1m-1", "same case: CPU per GB relative to the ceiling", AtMost(1.5), |run| {
         ratio(run, "tail-fetch-1m-1", CPU_BYTES, CEILING)
     }),
-    target("tail-fetch-1m-1", "the same: CPU above the ceiling, of what Kafka's is above it", AtMost(0.333), |run| {
-        relative_overhead(run, "tail-fetch-1m-1", CPU_BYTES)
-    }),
-    target("tail-fetch-64k-1", "fetch in slices of 64 KiB: MB/s, of the ceiling's", AtLeast(0.8), |run| {
+    target(
+        "tail-fetch-1m-1",
+        "same case: CPU overhead above the ceiling, relative to Kafka's overhead",
+        AtMost(0.333),
+        |run| relative_overhead(run, "tail-fetch-1m-1", CPU_BYTES),
+    ),
+    target("tail-fetch-64k-1", "64 KiB fetches: MB/s relative to the ceiling", AtLeast(0.8), |run| {
         ratio(run, "tail-fetch-64k-1", RATE, CEILING)
     }),
-    target("tail-fetch-64k-1", "the same: CPU per GB, of the ceiling's", AtMost(1.5), |run| {
+    target("tail-fetch-64k-1", "same case: CPU per GB relative to the ceiling", AtMost(1.5), |run| {
         ratio(run, "tail-fetch-64k-1", CPU_BYTES, CEILING)
     }),
-    target("tail-fetch-64k-1", "the same: CPU above the ceiling, of what Kafka's is above it", AtMost(0.333), |run| {
-        relative_overhead(run, "tail-fetch-64k-1", CPU_BYTES)
+    target(
+        "tail-fetch-64k-1",
+        "same case: CPU overhead above the ceiling, relative to Kafka's overhead",
+        AtMost(0.333),
+        |run| relative_overhead(run, "tail-fetch-64k-1", CPU_BYTES),
+    ),
+    target("client-100B", "librdkafka, 100 B records: records/s relative to a null broker", AtLeast(0.8), |run| {
+        ratio(run, "client-100B", RECORDS, CEILING)
     }),
     target(
-        "client-100B",
-        "librdkafka, 100 B records: records/s, of its rate against a null broker",
-        AtLeast(0.8),
-        |run| ratio(run, "client-100B", RECORDS, CEILING),
+        "durable-depth-1",
+        "acks=all with fsync, one in flight: p50 relative to one fdatasync",
+        AtMost(2.0),
+        |run| {
+            Some(
+                run.best("durable-depth-1", THALWEG, P50.name)?
+                    / run.best("durable-depth-1", CEILING, FDATASYNC_P50.name)?,
+            )
+        },
     ),
-    target("durable-depth-1", "acks=all on disk, one in flight: p50, of one fdatasync beside it", AtMost(2.0), |run| {
-        Some(
-            run.best("durable-depth-1", THALWEG, P50.name)?
-                / run.best("durable-depth-1", CEILING, FDATASYNC_P50.name)?,
-        )
-    }),
-    target("durable-depth-1", "the same: p50, of Kafka's", AtMost(1.0), |run| {
+    target("durable-depth-1", "same case: p50 relative to Kafka", AtMost(1.0), |run| {
         ratio(run, "durable-depth-1", P50, KAFKA)
     }),
-    target("durable-depth-64", "acks=all on disk, 64 in flight: batches/s, of Kafka's", AtLeast(5.0), |run| {
+    target("durable-depth-64", "acks=all with fsync, 64 in flight: batches/s relative to Kafka", AtLeast(5.0), |run| {
         ratio(run, "durable-depth-64", REQUESTS, KAFKA)
     }),
     target(
         "durable-16-connections",
-        "acks=all on disk, 16 connections and partitions: batches/s, of Kafka's",
+        "acks=all with fsync, 16 connections and partitions: batches/s relative to Kafka",
         AtLeast(5.0),
         |run| ratio(run, "durable-16-connections", REQUESTS, KAFKA),
     ),
     target(
         "durable-1000-partitions",
-        "acks=all on disk, 1,000 partitions at once: p50, of a write-ahead round",
+        "acks=all with fsync, 1,000 partitions per request: p50 relative to one write-ahead log commit",
         AtMost(3.0),
         |run| ratio(run, "durable-1000-partitions", P50, CEILING),
     ),
     target(
         "end-to-end-busy-pagecache",
-        "end to end, one at a time, pagecache: p50, of the ceiling's",
+        "end to end, one at a time, pagecache: p50 relative to the ceiling",
         AtMost(3.0),
         |run| {
             let ours = run.best("end-to-end-busy-pagecache", THALWEG_PAGECACHE, P50.name)?;
@@ -141,7 +155,7 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
     ),
     target(
         "end-to-end-busy-fsync",
-        "end to end, one at a time, fsync: p50, of 1.5 fdatasync + 3 times the ceiling's from the page cache",
+        "end to end, one at a time, fsync: p50 relative to 1.5 fdatasyncs + 3 times the ceiling's page cache p50",
         AtMost(1.0),
         |run| {
             let fdatasync = run.best("durable-depth-1", CEILING, FDATASYNC_P50.name)?;
@@ -149,25 +163,28 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
             Some(run.best("end-to-end-busy-fsync", THALWEG, P50.name)? / (1.5 * fdatasync + 3.0 * ceiling))
         },
     ),
-    target("tls-ingest-64k", "64 KiB batches over TLS 1.3: MB/s, of what rustls leaves", AtLeast(0.8), |run| {
-        ratio(run, "tls-ingest-64k", RATE, CEILING)
-    }),
-    target("tls-ingest-64k", "the same: CPU per GB, of Kafka's", AtMost(0.25), |run| {
+    target(
+        "tls-ingest-64k",
+        "64 KiB batches over TLS 1.3: MB/s relative to the ceiling with rustls",
+        AtLeast(0.8),
+        |run| ratio(run, "tls-ingest-64k", RATE, CEILING),
+    ),
+    target("tls-ingest-64k", "same case: CPU per GB relative to Kafka", AtMost(0.25), |run| {
         ratio(run, "tls-ingest-64k", CPU_BYTES, KAFKA)
     }),
-    target("tls-fetch-1m-1", "fetch over TLS 1.3: MB/s, of what rustls leaves", AtLeast(0.8), |run| {
+    target("tls-fetch-1m-1", "fetch over TLS 1.3: MB/s relative to the ceiling with rustls", AtLeast(0.8), |run| {
         ratio(run, "tls-fetch-1m-1", RATE, CEILING)
     }),
-    target("tls-fetch-1m-1", "the same: CPU per GB, of Kafka's", AtMost(0.25), |run| {
+    target("tls-fetch-1m-1", "same case: CPU per GB relative to Kafka", AtMost(0.25), |run| {
         ratio(run, "tls-fetch-1m-1", CPU_BYTES, KAFKA)
     }),
-    target("acls-10000", "a request's look at its right: ns more with 10,000 ACLs", AtMost(1_000.0), |run| {
+    target("acls-10000", "authorization check: extra ns with 10,000 ACLs", AtMost(1_000.0), |run| {
         let few = run.best("acls-10000", THALWEG, AUTHORIZE_TIME.name)?;
         Some(run.best("acls-10000", THALWEG, AUTHORIZE_TIME_MANY_ACLS.name)? - few)
     }),
     target(
         "quotas",
-        "a minute under a quota: % off it, the worst of librdkafka and Java, read and written",
+        "one minute under a quota: worst % deviation of librdkafka and Java, fetch and produce",
         AtMost(5.0),
         |run| {
             let of = [RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION];
@@ -176,12 +193,12 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
                 .try_fold(0.0, |worst, off| Some(off?.max(worst)))
         },
     ),
-    target("tls-idle-10000", "10,000 connections with TLS that wait: KiB each", AtMost(60.0), |run| {
+    target("tls-idle-10000", "10,000 idle TLS connections: KiB each", AtMost(60.0), |run| {
         run.best("tls-idle-10000", THALWEG, CONNECTION.name)
     }),
     target(
         "tls-handshakes-1000",
-        "beside 1,000 TLS handshakes a second: p99 of acks=all, of its p99 without",
+        "1,000 TLS handshakes per second: acks=all p99 relative to its p99 without them",
         AtMost(2.0),
         |run| {
             let quiet = run.best("tls-handshakes-1000", THALWEG, P99.name)?;
@@ -190,43 +207,55 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
     ),
     target(
         "transactions-1",
-        "transactions of ten partitions, one producer: a second, of Kafka's",
+        "transactions over ten partitions, one producer: transactions/s relative to Kafka",
         AtLeast(5.0),
         |run| ratio(run, "transactions-1", REQUESTS, KAFKA),
     ),
-    target("transactions-1", "the same: p50 of the commit, of one batch with acks=all", AtMost(2.0), |run| {
+    target("transactions-1", "same case: commit p50 relative to one acks=all batch", AtMost(2.0), |run| {
         Some(
             run.best("transactions-1", THALWEG, COMMIT.name)?
                 / run.best("transactions-1", THALWEG, GROUP_COMMIT.name)?,
         )
     }),
-    target("transactions-100", "the same, 100 producers: a second, of Kafka's", AtLeast(5.0), |run| {
+    target("transactions-100", "same case with 100 producers: transactions/s relative to Kafka", AtLeast(5.0), |run| {
         ratio(run, "transactions-100", REQUESTS, KAFKA)
     }),
-    target("compaction", "1 GB with a million keys is compacted: CPU, of Kafka's", AtMost(0.25), |run| {
+    target("compaction", "compacting 1 GB with a million keys: CPU relative to Kafka", AtMost(0.25), |run| {
         ratio(run, "compaction", COMPACTION_CPU, KAFKA)
     }),
-    target("compaction", "the same: memory, of Kafka's", AtMost(0.5), |run| ratio(run, "compaction", MEMORY, KAFKA)),
-    target("compaction", "the same: p99 of a producer beside it, of its p99 without", AtMost(1.5), |run| {
-        Some(run.best("compaction", THALWEG, P99_UNDER_LOAD.name)? / run.best("compaction", THALWEG, P99.name)?)
+    target("compaction", "same case: memory relative to Kafka", AtMost(0.5), |run| {
+        ratio(run, "compaction", MEMORY, KAFKA)
     }),
-    target("shares-1", "a share group of one member: CPU per record, of Kafka's", AtMost(0.2), |run| {
+    target(
+        "compaction",
+        "same case: p99 of a concurrent producer relative to its p99 without compaction",
+        AtMost(1.5),
+        |run| Some(run.best("compaction", THALWEG, P99_UNDER_LOAD.name)? / run.best("compaction", THALWEG, P99.name)?),
+    ),
+    target("shares-1", "a share group with one member: CPU per record relative to Kafka", AtMost(0.2), |run| {
         ratio(run, "shares-1", CPU_RECORDS, KAFKA)
     }),
-    target("shares-10", "the same, of 10 members", AtMost(0.2), |run| ratio(run, "shares-10", CPU_RECORDS, KAFKA)),
-    target("shares-100", "the same, of 100 members", AtMost(0.2), |run| ratio(run, "shares-100", CPU_RECORDS, KAFKA)),
+    target("shares-10", "a share group with 10 members: CPU per record relative to Kafka", AtMost(0.2), |run| {
+        ratio(run, "shares-10", CPU_RECORDS, KAFKA)
+    }),
+    target("shares-100", "a share group with 100 members: CPU per record relative to Kafka", AtMost(0.2), |run| {
+        ratio(run, "shares-100", CPU_RECORDS, KAFKA)
+    }),
     target("shares-released", "a released record reaches another member: p99 in us", AtMost(20_000.0), |run| {
         run.best("shares-released", THALWEG, P99.name)
     }),
-    target("tiers-read", "records from tiered storage: MB/s, of what the store gives", AtLeast(0.7), |run| {
-        ratio(run, "tiers-read", RATE, CEILING)
-    }),
-    target("tiers-read", "the same: the node's MiB, the median", AtMost(64.0), |run| {
+    target(
+        "tiers-read",
+        "reading from tiered storage: MB/s relative to reading the store directly",
+        AtLeast(0.7),
+        |run| ratio(run, "tiers-read", RATE, CEILING),
+    ),
+    target("tiers-read", "same case: median node memory in MiB", AtMost(64.0), |run| {
         thalweg_series(run, "tiers-read", MEMORY).map(MetricSeries::median)
     }),
     target(
         "tiers-read",
-        "the same: p99 from a producer to a hot consumer beside it, of that without, medians",
+        "same case: end-to-end p99 of a tailing consumer relative to its baseline, medians",
         AtMost(1.3),
         |run| {
             Some(
@@ -237,7 +266,7 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
     ),
     target(
         "tiers-read",
-        "the same: p99 of empty fetches beside it, of their p99 without, medians",
+        "same case: p99 of concurrent empty fetches relative to their baseline, medians",
         AtMost(1.3),
         |run| {
             Some(
@@ -248,30 +277,30 @@ const SINGLE_NODE_TARGETS: &[Target] = &[
     ),
     target(
         "tiers-replica",
-        "a new replica of a tiered topic: ms until it serves, the worst",
+        "a new replica of a tiered topic: worst time until it is in sync, in ms",
         AtMost(10_000.0),
         |run| {
             let of = [NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X];
             of.iter().try_fold(0.0, |worst, figure| Some(run.best("tiers-replica", THALWEG, figure.name)?.max(worst)))
         },
     ),
-    target("offsets", "a million committed offsets: ms from the start until they are loaded", AtMost(1000.0), |run| {
+    target("offsets", "a million committed offsets: ms from startup until they are loaded", AtMost(1000.0), |run| {
         run.best("offsets", THALWEG, OFFSETS_LOAD_TIME.name)
     }),
     target("start-empty", "an empty node: MiB", AtMost(20.0), |run| run.best("start-empty", THALWEG, MEMORY.name)),
-    target("start-empty", "an empty node: ms to its first answer", AtMost(30.0), |run| {
+    target("start-empty", "an empty node: ms to its first response", AtMost(30.0), |run| {
         run.best("start-empty", THALWEG, START.name)
     }),
-    target("start-10000", "10,000 partitions after a clean stop: ms to the first answer", AtMost(500.0), |run| {
+    target("start-10000", "10,000 partitions after a clean shutdown: ms to the first response", AtMost(500.0), |run| {
         run.best("start-10000", THALWEG, START.name)
     }),
-    target("start-10000", "10,000 partitions at rest: KiB each", AtMost(6.0), |run| {
+    target("start-10000", "10,000 idle partitions: KiB each", AtMost(6.0), |run| {
         let crowded = run.best("start-10000", THALWEG, MEMORY.name)?;
         Some((crowded - run.best("start-empty", THALWEG, MEMORY.name)?) * 1024.0 / 10_000.0)
     }),
     target(
         "partitions-5000",
-        "a batch among 5,000 partitions: CPU, of one to a single partition",
+        "batches spread over 5,000 partitions: CPU per batch relative to a single partition",
         AtMost(4.0),
         |run| {
             let many = run.best("partitions-5000", THALWEG, CPU_REQUEST.name)?;
@@ -311,7 +340,11 @@ mod tests {
     fn overhead_above_ceiling_is_relative_to_kafkas() {
         let run = report_with([("ceiling", 0.5), ("thalweg", 1.0), ("kafka", 5.5)]);
         assert_eq!(relative_overhead(&run, "ingest-64k", CPU_BYTES), Some(0.1));
-        assert_eq!(relative_overhead(&run, "ingest-1k", CPU_BYTES), None, "it was not measured");
+        assert_eq!(
+            relative_overhead(&run, "ingest-1k", CPU_BYTES),
+            None,
+            "a case that was not measured should have no value"
+        );
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub fn records(count: usize, record: usize) -> Vec<u8> {
 }
 
 /// Returns the current time in ms. Batches carry it because retention would delete older ones.
-#[expect(clippy::disallowed_methods, reason = "the load carries the machine's time, as a producer's does")]
+#[expect(clippy::disallowed_methods, reason = "batches carry wall-clock timestamps, like a real producer's")]
 pub fn wall_clock_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
@@ -110,7 +110,7 @@ pub fn for_each_batch(
     let (mut at, mut offset) = (0, from);
     while let Some(view) = first_batch(&records[at..]) {
         ensure(view.base == offset || (at == 0 && view.base < offset), || {
-            format!("a batch at offset {} where {offset} is due", view.base)
+            format!("a batch starts at offset {}, expected {offset}", view.base)
         })?;
         each(&view)?;
         offset = view.next;
@@ -143,7 +143,7 @@ mod tests {
         let mut two = one.clone();
         two[..8].copy_from_slice(&9_i64.to_be_bytes());
         let log = [one.as_slice(), &two, &two[..30]].concat();
-        assert_eq!(for_each_batch(&log, 0, |_| Ok(())).expect("two whole batches"), 18);
+        assert_eq!(for_each_batch(&log, 0, |_| Ok(())).expect("the two complete batches should parse"), 18);
     }
 
     #[test]
@@ -151,13 +151,13 @@ mod tests {
         let one = batch(1 << 10, 100);
         assert!(
             for_each_batch(&[one.clone(), one.clone()].concat(), 0, |_| Ok(())).is_err(),
-            "the second is at 0 again"
+            "a second batch at offset 0 should be rejected"
         );
         let mut gap = one.clone();
         gap[..8].copy_from_slice(&10_i64.to_be_bytes());
         assert!(for_each_batch(&[one.clone(), gap].concat(), 0, |_| Ok(())).is_err());
         let mut torn = one;
         torn[100] ^= 1;
-        assert!(!first_batch(&torn).expect("its length is whole").has_valid_crc());
+        assert!(!first_batch(&torn).expect("the corrupt batch should still be complete").has_valid_crc());
     }
 }

@@ -21,7 +21,7 @@ const SYNC_GROUP: Api = Api(14, 2);
 const CREATE_TOPICS: Api = Api(19, 4);
 const DELETE_TOPICS: Api = Api(20, 3);
 const CREATE_PARTITIONS: Api = Api(37, 1);
-/// The exception: this API has only flexible versions.
+/// The exception to [`Api`]'s rule: this API has only flexible versions.
 const DESCRIBE_QUORUM: Api = Api(55, 0);
 
 /// Encodes a request with correlation ID 0, which the sender overwrites.

@@ -60,7 +60,7 @@ fn time_authorize_ns(authorizer: &Authorizer) -> Result<f64, TestError> {
         allowed += u32::from(authorizer.authorize(black_box(&action)).is_allowed);
     }
     let each = (now() - started).as_secs_f64() * 1e9 / f64::from(ITERATIONS);
-    ensure(allowed == ITERATIONS, || format!("{allowed} of {ITERATIONS} were allowed"))?;
+    ensure(allowed == ITERATIONS, || format!("only {allowed} of {ITERATIONS} operations were allowed"))?;
     Ok(each)
 }
 
@@ -74,9 +74,7 @@ fn run_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     let case = BenchCase {
         workload: "acls",
         name: format!("acls-{MANY_ACLS}"),
-        load: format!(
-            "decisions of the authorizer on writes and reads that are allowed, with {FEW_ACLS} ACLs and with {MANY_ACLS}"
-        ),
+        load: format!("authorizer checks of allowed writes and reads, with {FEW_ACLS} ACLs and with {MANY_ACLS}"),
         guarantee: "none: nothing is written",
     };
     Ok(case.row(vec![results]))

@@ -1,4 +1,4 @@
-//! A real client, librdkafka, against a null broker that only counts, Thalweg and Kafka.
+//! Runs a real client, librdkafka, against Thalweg, Kafka and a null broker that only counts records.
 
 use super::{Entry, PAGE_CACHE};
 use crate::admin;

@@ -43,11 +43,11 @@ fn run_space_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "deletion-space",
         name: "deletion-space".to_owned(),
         load: format!(
-            "a topic of {:.2} GB is deleted while a consumer has half read an answer from it, and a producer writes to another \
-             topic. The space counts as free when the file system has nine tenths of it back",
+            "a topic of {:.2} GB is deleted while a consumer is partway through a Fetch response from it and a \
+             producer writes to another topic. The space counts as free once the file system has reclaimed 90% of it",
             lab.options.bytes_max() as f64 / 1e9
         ),
-        guarantee: "file.delete.delay.ms=0; the producer's acks=all is on disk before the answer (Kafka: flush.messages=1)",
+        guarantee: "file.delete.delay.ms=0; the producer's acks=all writes are on disk before the response (Kafka: flush.messages=1)",
     };
     run_interleaved(lab.options, case, &contestants, |on, at| {
         measure_space_reclaim(lab, on, &format!("deletion-{}", at.number))
@@ -70,7 +70,7 @@ fn measure_space_reclaim(lab: &BenchContext<'_>, on: &BrokerUnderTest, topic: &s
         let started = now();
         admin::delete(&on.address, topic)?;
         let is_free = || Ok((free_bytes(lab)? >= target_free_bytes).then_some(()));
-        poll_until(CLIENT_DEADLINE, || format!("{topic} keeps its space"), is_free)?;
+        poll_until(CLIENT_DEADLINE, || format!("the disk space of {topic} was not freed"), is_free)?;
         Ok(now() - started)
     })?;
     on.await_partition_dirs(topic, |count| count == 0)?;
@@ -113,7 +113,7 @@ fn run_fetches_case(lab: &BenchContext<'_>, case: &str, other: &str) -> Result<R
         workload: "deletion",
         name: case.to_owned(),
         load: format!(
-            "the Fetch requests of a consumer that polls on for {FETCH_COUNT_WINDOW:?} after {deleted} was deleted; fetch.max.wait.ms is 50"
+            "the Fetch requests of a consumer that keeps polling for {FETCH_COUNT_WINDOW:?} after {deleted} was deleted; fetch.max.wait.ms is 50"
         ),
         guarantee: "auto.create.topics.enable=false",
     };
@@ -139,7 +139,7 @@ fn count_fetches(
     consumer.run_command(format!("open reader {topic} 0 {other}").trim_end())?;
     let read = consumer.run_command("take reader 1")?;
     let (before, started) = (on.proxy.fetch_count(), now());
-    ensure(before > unread, || format!("{family} has not fetched through the proxy; it said {read:?}"))?;
+    ensure(before > unread, || format!("{family} has not fetched through the proxy; its output was {read:?}"))?;
     admin::delete(&on.node.address, topic)?;
     while now() - started < FETCH_COUNT_WINDOW {
         consumer.run_command("idle reader")?;

@@ -59,24 +59,25 @@ fn run_failover_case(lab: &BenchContext<'_>, name: &str, fault: FailoverFault) -
     }
     let fault_description = match fault {
         FailoverFault::Kill => "gets SIGKILL".to_owned(),
-        FailoverFault::Restart => "gets SIGTERM, starts again and takes its partitions back".to_owned(),
+        FailoverFault::Restart => "gets SIGTERM, restarts and takes its partitions back".to_owned(),
         FailoverFault::NetworkPartition => {
-            format!("is cut off from the network; the producer has {SHORT_SOCKET_TIMEOUT}")
+            format!("is partitioned from the network; the producer has {SHORT_SOCKET_TIMEOUT}")
         }
     };
     let case = BenchCase {
         workload: "cluster-failover",
         name: name.to_owned(),
         load: format!(
-            "an idempotent librdkafka producer sends to each of {PARTITIONS} partitions every 2 ms, with back-offs of 20 to 100 ms. In \
-             each round another node {fault_description}. A gap is the longest time in which a partition confirms nothing"
+            "an idempotent librdkafka producer sends to each of {PARTITIONS} partitions every 2 ms, with backoffs of \
+             20 to 100 ms. In each round a different node {fault_description}. A gap is the longest time in which a \
+             partition acknowledges nothing"
         ),
-        guarantee: "default settings, three replicas, min.insync.replicas=2, acks=all; every confirmed record is read back once",
+        guarantee: "default settings, three replicas, min.insync.replicas=2, acks=all; every acknowledged record is read back exactly once",
     };
     let more = |on: &Cluster| if fault == FailoverFault::Kill && on.name != KAFKA { KILLS_PER_ROUND } else { 1 };
     let rounds = |on: &Cluster| lab.options.rounds * more(on);
     let row = run_alternating(case, &clusters, rounds, |on, number| {
-        let producer = producers.get_mut(on.name).expect("each cluster has a producer");
+        let producer = producers.get_mut(on.name).expect("each cluster should have a producer");
         run_round(lab, on, (name, producer), fault, NODES[number % NODES.len()])
     })?;
     producers.into_values().try_for_each(Producer::check)?;
@@ -121,8 +122,9 @@ fn controller(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     let case = BenchCase {
         workload: "cluster-controller",
         name: "cluster-controller".to_owned(),
-        load: "the active controller gets SIGKILL; `making` is the time until another node has made a topic of three replicas. Meanwhile one client \
-               writes with acks=all and one reads, in a partition on the two other nodes"
+        load: "the active controller gets SIGKILL; `topic creation` is the time until another node has created a topic with \
+            three replicas. Meanwhile one client produces with acks=all and one fetches, on a partition hosted by \
+            the other two nodes"
             .to_owned(),
         guarantee: "default settings",
     };
@@ -151,7 +153,7 @@ fn measure_controller_failover(lab: &BenchContext<'_>, on: &Cluster, number: usi
             attempt += 1;
             Ok(replicas::create_replicated(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
         };
-        poll_until(CLIENT_DEADLINE, || "no topic can be made".to_owned(), created)?;
+        poll_until(CLIENT_DEADLINE, || "still unable to create a topic".to_owned(), created)?;
         Ok(now() - started)
     })?;
     on.restart(lab.scenario, active)?;

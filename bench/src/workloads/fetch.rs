@@ -29,7 +29,7 @@ const COLD_TOPIC: &str = "cold";
 /// The TLS 1.3 variant of `tail-fetch-1m-1`.
 const TLS_FETCH: &str = "tls-fetch-1m-1";
 /// The guarantee text for reads, which involve no durability.
-const READ: &str = "reads of records that are committed on every side";
+const READ: &str = "every broker serves only committed records";
 /// The interval between records of the hot producer and consumer.
 const RECORD_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -63,7 +63,7 @@ fn run_cached_fetch(
         workload,
         name: name.to_owned(),
         load: format!(
-            "{readers} reader{} of one partition, max {} KiB an answer, batches of 64 KiB in memory, 1 in flight",
+            "{readers} consumer{} of one partition, at most {} KiB per response, 64 KiB batches in memory, 1 in flight",
             if readers == 1 { "" } else { "s" },
             max_bytes >> 10
         ),
@@ -109,8 +109,8 @@ fn run_cold_read_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     let case = BenchCase {
         workload: "cold-beside-hot",
         name: "cold-beside-hot".to_owned(),
-        load: "a record of 200 B a millisecond to a waiting reader, from its intended time, beside a reader of 256 MiB that were \
-               evicted from memory, 1 MiB an answer"
+        load: "one 200 B record per millisecond to a waiting consumer, timed from its intended send time, while \
+            another consumer reads 256 MiB evicted from the page cache, 1 MiB per response"
             .to_owned(),
         guarantee: super::latency::PAGE_CACHE,
     };

@@ -35,9 +35,9 @@ fn groups(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "groups",
         name: "groups".to_owned(),
         load: format!(
-            "{GROUPS} groups of {MEMBERS} members that join at once (classic protocol), then each member heartbeats, then commits, 1 in flight"
+            "{GROUPS} groups of {MEMBERS} members that join concurrently (classic protocol), then each member heartbeats, then commits, 1 in flight"
         ),
-        guarantee: "a commit is on disk before the answer on both sides (Kafka: log.flush.interval.messages=1)",
+        guarantee: "both brokers sync a commit to disk before responding (Kafka: log.flush.interval.messages=1)",
     };
     let row = run_interleaved(lab.options, case, &contestants, |on, at| run_round(lab, on, at))?;
     for on in contestants {

@@ -16,10 +16,10 @@ const RECORD: usize = 200;
 
 /// The guarantee text when records are visible once in the page cache, on every contestant.
 pub(super) const PAGE_CACHE: &str =
-    "acks=all, which all answer from the page cache (ours with log.durability=pagecache)";
+    "acks=all, which every broker acknowledges from the page cache (Thalweg with log.durability=pagecache)";
 /// The guarantee text when Thalweg shows records once they are on disk, and Kafka flushes before it responds.
 const FSYNC_VISIBILITY_GUARANTEE: &str =
-    "acks=all, on disk before the answer and before a reader sees it (Kafka: flush.messages=1)";
+    "acks=all, on disk before the response and before a consumer sees it (Kafka: flush.messages=1)";
 
 pub(super) fn entries() -> Vec<Entry> {
     let mut entries = Vec::new();
@@ -37,11 +37,11 @@ fn run_case(lab: &BenchContext<'_>, name: &str, durable: bool, busy: bool) -> Re
     let disk = if durable { Disk::Sync } else { Disk::Append };
     let ours = if durable { DurabilityModes::Default } else { DurabilityModes::PageCache };
     let contestants = lab.contestants(CeilingConfig { io_model: IoModel::Events, disk }, ours)?;
-    let rate_label = if busy { "one at a time" } else { "one a millisecond, from its intended time" };
+    let rate_label = if busy { "one at a time" } else { "one per millisecond, timed from its intended send time" };
     let case = BenchCase {
         workload: "end-to-end",
         name: name.to_owned(),
-        load: format!("a record of {RECORD} B to a reader that waits, {rate_label}"),
+        load: format!("a record of {RECORD} B to a waiting consumer, {rate_label}"),
         guarantee: if durable { FSYNC_VISIBILITY_GUARANTEE } else { PAGE_CACHE },
     };
     run_interleaved(lab.options, case, &contestants, |on, at| run_round(lab, on, at, name, durable, busy))

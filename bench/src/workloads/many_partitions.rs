@@ -119,7 +119,7 @@ fn start_empty(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<Row, TestE
             }
         }
     }
-    Ok(new_case("start-empty", "start of an empty node to its first answer, memory then, and SIGTERM to exit")
+    Ok(new_case("start-empty", "time from starting an empty node to its first response, its memory at that point, and time from SIGTERM to exit")
         .row(contests))
 }
 
@@ -152,9 +152,9 @@ fn measure_restart(lab: &BenchContext<'_>, crowd: &SharedNodes, name: &str, kill
             residents[at].running = Some(Rc::new(on));
         }
     }
-    let stop_mode = if kill { "kill -9" } else { "a clean stop" };
+    let stop_mode = if kill { "kill -9" } else { "a clean shutdown" };
     let load = format!(
-        "start after {stop_mode} to the first answer, {PARTITIONS} partitions with records in each, and memory then"
+        "time from a restart after {stop_mode} to the first response, with {PARTITIONS} non-empty partitions, and memory at that point"
     );
     let row = new_case(name, &load).row(contests);
     if kill {
@@ -171,7 +171,7 @@ fn new_case(name: &str, load: &str) -> BenchCase {
         workload: "start",
         name: name.to_owned(),
         load: format!(
-            "{load}; every other JVM stands still meanwhile; Kafka with many partitions is started {KAFKA_RESTART_ROUNDS} time only"
+            "{load}; all other JVMs are paused meanwhile; Kafka with many partitions is started only {KAFKA_RESTART_ROUNDS} time"
         ),
         guarantee: "default settings",
     }

@@ -79,9 +79,10 @@ fn run_case(
         workload: "bystander",
         name: name.to_owned(),
         load: format!(
-            "the slowest answer of four clients (acks=all of 200 B, commits, DescribeQuorum, a member's heartbeats; 1 in flight \
-             each) while a topic of {PARTITIONS} partitions is made, deleted and removed from the disk; p99 is that of acks=all \
-             without it. `one acks=all` is the median of a producer that is alone, which waits for one sync{disk}"
+            "the slowest response seen by four clients (200 B produces with acks=all, offset commits, \
+             DescribeQuorum, group heartbeats; 1 in flight each) while a topic with {PARTITIONS} partitions is \
+             created, deleted and removed from disk; p99 is the acks=all baseline without that topic. `single acks=all latency` \
+             is the median latency of a lone producer, which waits for one sync{disk}"
         ),
         guarantee: super::FSYNC_GUARANTEE,
     };

@@ -33,7 +33,7 @@ fn offsets(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         let plan = lab.plan(name)?.with("offsets.topic.num.partitions", "1");
         let on = lab.start(name, &plan)?;
         admin::create(&on.address, TOPIC, PARTITIONS, &[])?;
-        commit(&on.address).context(format!("commits to {name}"))?;
+        commit(&on.address).context(format!("committing offsets to {name}"))?;
         on.stop()?;
         nodes.push((name, plan, ContestantResults::new(name)));
     }
@@ -55,8 +55,8 @@ fn offsets(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "offsets",
         name: "offsets".to_owned(),
         load: format!(
-            "start of a node whose only partition of __consumer_offsets has {} committed offsets of {GROUPS} groups, none committed \
-             twice, until the last group gets its own",
+            "time from starting a node until the last group can fetch its offsets; the only partition of \
+             __consumer_offsets has {} committed offsets of {GROUPS} groups, none committed twice",
             GROUPS * PARTITIONS as usize
         ),
         guarantee: "default settings",
@@ -76,13 +76,13 @@ fn commit(address: &str) -> Result<(), TestError> {
         let mut request = requests::offset_commit_all(&group, -1, "", TOPIC, PARTITIONS, index as i64);
         poll_until(
             LOAD_TIMEOUT,
-            || format!("{group} cannot commit"),
+            || format!("{group} still cannot commit"),
             || {
                 // Correlation id, throttle time, topics, name, partitions, index.
                 let error =
                     Reader::error_code_at(connection.round_trip(&mut request)?, 4 + 4 + 4 + 2 + TOPIC.len() + 4 + 4)?;
                 ensure(error == 0 || error == COORDINATOR_LOAD_IN_PROGRESS, || {
-                    format!("OffsetCommit of {group} answered error {error}")
+                    format!("OffsetCommit for {group} returned error {error}")
                 })?;
                 Ok((error == 0).then_some(()))
             },
@@ -98,7 +98,7 @@ fn await_offsets_loaded(on: &BrokerUnderTest) -> Result<std::time::Instant, Test
     let mut request = requests::offset_fetch(&group(last), TOPIC, PARTITIONS - 1);
     poll_until(
         LOAD_TIMEOUT,
-        || "the offset is not there".to_owned(),
+        || "the committed offset is still not available".to_owned(),
         || {
             let mut reply = Reader::new(connection.round_trip(&mut request)?);
             // Correlation id, throttle time, topics, name, partitions, index.

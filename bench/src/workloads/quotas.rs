@@ -46,10 +46,10 @@ pub(super) fn entries() -> Vec<Entry> {
             workload: "quotas",
             name: "quotas".to_owned(),
             load: format!(
-                "librdkafka and Java read and write {} MB each, all at once, with a quota of {QUOTA} bytes a second each",
+                "librdkafka and Java clients concurrently fetch and produce {} MB each, with a quota of {QUOTA} bytes per second each",
                 EXPECTED_BYTES / 1_000_000
             ),
-            guarantee: "none: what counts is how far a minute is off its quota",
+            guarantee: "none: this measures how far the rate over one minute deviates from the quota",
         };
         // A round takes a minute, and a warm-up would take another.
         let options = Options { rounds: 1, ..lab.options.clone() };
@@ -117,7 +117,7 @@ fn measure_java_fetch_rate(on: &BrokerUnderTest, jars: &Path, client: &str) -> R
     let output = run(&mut command, DEADLINE)?.stdout_text();
     let line = output.lines().last().unwrap_or_default();
     let rate = line.rsplit(',').nth(1).and_then(|rate| rate.trim().parse::<f64>().ok());
-    rate.map(|mib| mib * 1_048_576.0).ok_or_else(|| TestError::Failed(format!("no rate in {output}")))
+    rate.map(|mib| mib * 1_048_576.0).ok_or_else(|| TestError::Failed(format!("no rate found in the output: {output}")))
 }
 
 /// Runs Kafka's producer performance tool. The first ten seconds' worth is sent in a burst and throttled afterward, so
@@ -133,6 +133,8 @@ fn measure_java_produce_rate(on: &BrokerUnderTest, jars: &Path, client: &str) ->
     let output = run(&mut command, DEADLINE)?.stdout_text();
     let line = output.lines().last().unwrap_or_default();
     let rate = line.split("sent, ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<f64>().ok());
-    let rate = rate.ok_or_else(|| TestError::Failed(format!("no rate in {output} after {:?}", now() - started)))?;
+    let rate = rate.ok_or_else(|| {
+        TestError::Failed(format!("no rate found in the output {output} after {:?}", now() - started))
+    })?;
     Ok(rate * RECORD as f64)
 }

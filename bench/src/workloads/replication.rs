@@ -24,8 +24,9 @@ use std::time::Duration;
 
 /// The configs of every replicated topic.
 pub(super) const MIN_ISR_CONFIGS: &[(&str, &str)] = &[("min.insync.replicas", "2")];
-const GUARANTEE: &str = "three replicas, min.insync.replicas=2, acks=all. `thalweg` answers when all three have the batch on disk; \
-    `thalweg pagecache` and Kafka when all three have it in memory. CPU and memory are those of the three together";
+const GUARANTEE: &str = "three replicas, min.insync.replicas=2, acks=all. `thalweg` responds when all three have the \
+    batch on disk; `thalweg pagecache` and Kafka when all three have it in memory. CPU and \
+    memory are totals for the three nodes";
 const PARTITIONS: i32 = 10_000;
 /// The target catch-up rate of a follower, as a fraction of one node's ingest rate.
 const CATCH_UP_RATE_FRACTION: f64 = 0.6;
@@ -70,9 +71,10 @@ impl Stream {
             workload: "cluster-ingest",
             name: self.name.to_owned(),
             load: format!(
-                "batches of {kib} KiB, one connection, {depth} in flight. The ceiling is the disk: three threads with a file each \
-                 write {depth} batches and sync them, again and again; its p50 is that of one such round. The bare \
-                 replicas do the same with batches that one of them receives over loopback, validates and passes on"
+                "batches of {kib} KiB, one connection, {depth} in flight. The ceiling is the disk: three threads, \
+                 each with its own file, repeatedly write {depth} batches and sync them; its p50 is that of one such \
+                 cycle. The bare replicas do the same with batches that one of them receives over loopback, \
+                 validates and forwards"
             ),
             guarantee: GUARANTEE,
         };
@@ -153,9 +155,10 @@ fn run_catch_up_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "cluster-catch-up",
         name: "cluster-catch-up".to_owned(),
         load: format!(
-            "a follower has missed {:.2} GB; timed from the start of its process until it is in sync. `rate` is what one node takes \
-             with acks=1 and no replicas. p99 is that of a client with acks=all on the two other nodes. All nodes have one \
-             disk; the bare follower receives as many bytes and writes them back in slices, at 0.6 of `rate`",
+            "a follower is {:.2} GB behind; timed from its process start until it is in sync. `rate` is one node's \
+             ingest rate with acks=1 and no replication. p99 is that of an acks=all client on the other two nodes. \
+             All nodes share one disk; the bare follower receives as many bytes and writes them to disk in chunks, \
+             at 0.6 of `rate`",
             lab.options.bytes_max() as f64 / 1e9
         ),
         guarantee: "default settings",
@@ -215,8 +218,9 @@ fn run_many_partitions_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "cluster-partitions",
         name: "cluster-partitions".to_owned(),
         load: format!(
-            "a topic of {PARTITIONS} partitions is made, until each has taken a record with acks=all; p99 is that of a client of another \
-             topic meanwhile. Then the cluster rests, and then a node gets SIGKILL. Kafka has one round, which takes it minutes"
+            "a topic with {PARTITIONS} partitions is created, timed until each has accepted a record with acks=all; \
+             p99 is that of a concurrent client of another topic. Then the cluster idles, and then a node gets \
+             SIGKILL. Kafka runs one round, which takes minutes"
         ),
         guarantee: GUARANTEE,
     };

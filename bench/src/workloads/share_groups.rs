@@ -27,9 +27,9 @@ fn run_consume_case(lab: &BenchContext<'_>, name: &str, members: usize) -> Resul
         workload: "shares",
         name: name.to_owned(),
         load: format!(
-            "{members} members of a share group accept records of 100 B, up to 500 at a time, of {PARTITIONS} partitions"
+            "{members} members of a share group accept records of 100 B, up to 500 at a time, from {PARTITIONS} partitions"
         ),
-        guarantee: "default settings; the CPU is that of the broker",
+        guarantee: "default settings; CPU is measured on the broker",
     };
     run_interleaved(lab.options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| {
         run_round(lab, on, at, name, members)

@@ -22,7 +22,7 @@ fn run_case(lab: &BenchContext<'_>, connections: usize) -> Result<Row, TestError
     let case = BenchCase {
         workload: "rpc",
         name: format!("rpc-{connections}"),
-        load: format!("Metadata of no topics, {connections} connections, 1 in flight on each"),
+        load: format!("Metadata requests for no topics, {connections} connections, 1 in flight on each"),
         guarantee: "none: nothing is written",
     };
     run_interleaved(lab.options, case, &contestants, |on, _| {

@@ -80,7 +80,7 @@ fn await_offload(dir: &Path, left_bytes: u64) -> Result<(), TestError> {
         Ok((logs.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum::<u64>() <= left_bytes)
             .then_some(()))
     };
-    poll_until(DEADLINE, || format!("{} keeps more than {left_bytes} bytes", dir.display()), local_bytes)
+    poll_until(DEADLINE, || format!("{} still has more than {left_bytes} bytes", dir.display()), local_bytes)
 }
 
 /// Returns the segments in the store, in order.
@@ -232,11 +232,11 @@ fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "tiers",
         name: "tiers-read".to_owned(),
         load: format!(
-            "{:.1} GB that are only in tiered storage, a folder that is not in memory, read once from the beginning by one client in \
-             fetches of 4 MiB; the ceiling is reading the same files. Each p99 is taken while another process reads the store, and \
-             while the node does: of a client that asks an empty partition without a pause, and from a producer of 1,000 records a \
-             second with acks=all to the consumer that waits for them. The bare relay reads the files and sends them \
-             to a socket, without a broker",
+            "{:.1} GB that exist only in tiered storage (a directory evicted from the page cache), read once from \
+             the beginning by one client in 4 MiB fetches; the ceiling reads the same files directly. Each p99 is \
+             measured while another process reads the store, and again while the node does: for a client that \
+             continuously fetches an empty partition, and from a producer of 1,000 records per second with acks=all \
+             to a waiting consumer. The bare relay reads the files and sends them to a socket, without a broker",
             lab.options.bytes_max() as f64 / 1e9
         ),
         guarantee: "default settings",
@@ -270,7 +270,9 @@ fn replica(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         filled = target_bytes;
         await_offload(&plans[0].data.join(format!("{COLD_TOPIC}-0")), unit + unit / 4 + (2 << 20))?;
         let elapsed = replicas::time_new_replica(&address, COLD_TOPIC)?;
-        println!("    a replica of {share} times the local {unit} bytes serves after {elapsed:?}");
+        println!(
+            "    a replica with {share} times the local {unit} bytes in tiered storage is in sync after {elapsed:?}"
+        );
         results.add(RoundMetrics::default().with(metric, elapsed.as_secs_f64() * 1e3));
     }
     for node in nodes {
@@ -280,8 +282,8 @@ fn replica(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "tiers-replica",
         name: "tiers-replica".to_owned(),
         load: format!(
-            "a second replica of a partition with {:.2} GB on the disk and 1, 5 and 20 times as much in tiered storage, from the request \
-             until it is in sync",
+            "adding a second replica to a partition with {:.2} GB on disk and 1, 5 and 20 times as much in tiered \
+             storage, timed from the request until it is in sync",
             unit as f64 / 1e9
         ),
         guarantee: "default settings",

@@ -35,7 +35,7 @@ fn idle(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "tls-idle",
         name: format!("tls-idle-{IDLE}"),
         load: format!(
-            "{IDLE} connections with TLS 1.3 that were answered once and wait; memory beyond that without them"
+            "{IDLE} TLS 1.3 connections that are idle after one request; memory is the increase that they cause"
         ),
         guarantee: "none: nothing is written",
     };
@@ -65,8 +65,8 @@ fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "tls-handshakes",
         name: format!("tls-handshakes-{HANDSHAKES_PER_SEC}"),
         load: format!(
-            "a client with acks=all of 200 B, 1 in flight, alone and beside {HANDSHAKES_PER_SEC} new connections a second, each with a whole \
-             TLS 1.3 handshake"
+            "a client that produces 200 B with acks=all, 1 in flight, with and without {HANDSHAKES_PER_SEC} new \
+             connections per second, each with a full TLS 1.3 handshake"
         ),
         guarantee: FSYNC_GUARANTEE,
     };
@@ -85,7 +85,7 @@ fn generate_handshakes(on: &BrokerUnderTest, time: Duration) -> Result<f64, Test
     let (started, gap) = (now(), Duration::from_secs(1) * CLIENTS / HANDSHAKES_PER_SEC);
     let each = |_| {
         // Real clients compute their half of the handshake on other machines, so run these at the lowest priority.
-        rustix::process::setpriority_process(None, 19).context("the priority of a client's thread")?;
+        rustix::process::setpriority_process(None, 19).context("lowering the priority of a client thread")?;
         let mut opened = 0_u32;
         while now() - started < time {
             pause((started + gap * opened).saturating_duration_since(now()))?;
@@ -99,6 +99,6 @@ fn generate_handshakes(on: &BrokerUnderTest, time: Duration) -> Result<f64, Test
         let panicked = |_| TestError::Failed("a client's thread panicked".to_owned());
         threads.into_iter().map(|thread| thread.join().map_err(panicked).flatten()).sum::<Result<u32, TestError>>()
     })?;
-    ensure(opened > 0, || "no handshake was made".to_owned())?;
+    ensure(opened > 0, || "no handshake completed".to_owned())?;
     Ok(f64::from(opened) / (now() - started).as_secs_f64())
 }

@@ -77,9 +77,9 @@ fn transactions(lab: &BenchContext<'_>, name: &str, producers: usize) -> Result<
         workload: "transactions",
         name: name.to_owned(),
         load: format!(
-            "{producers} producers, each with one transaction after the other: a record of 100 B to each of {PARTITIONS} partitions"
+            "{producers} producers, each running one transaction at a time: a record of 100 B to each of {PARTITIONS} partitions"
         ),
-        guarantee: "records, markers and the coordinator's log are on disk before the answer on both sides (Kafka: log.flush.interval.messages=1)",
+        guarantee: "both brokers sync records, markers and the coordinator's log to disk before responding (Kafka: log.flush.interval.messages=1)",
     };
     let row = run_interleaved(lab.options, case, &nodes, |on, at| run_round(lab, on, at, name, producers))?;
     stop_nodes(nodes)?;
@@ -128,9 +128,9 @@ fn run_compaction_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         workload: "compaction",
         name: "compaction".to_owned(),
         load: format!(
-            "a topic of {RECORDS} records of 100 B with {KEYS} keys is compacted; beside it one client appends 200 B after the other (acks=all)"
+            "a topic of {RECORDS} records of 100 B with {KEYS} keys is compacted while one client produces 200 B records one at a time (acks=all)"
         ),
-        guarantee: "the same records are kept; the CPU is that of the whole broker while it cleans, less what the client's requests cost without it",
+        guarantee: "the same records are retained; CPU is that of the whole broker during compaction, minus the baseline cost of the client's requests",
     };
     let row = run_interleaved(lab.options, case, &nodes, |on, at| measure_compaction(lab, on, at))?;
     stop_nodes(nodes)?;
@@ -188,7 +188,7 @@ fn segments_size_bytes(dir: &Path) -> Result<u64, TestError> {
     Ok(sizes.filter_map(|entry| entry.metadata().ok()).map(|data| data.len()).sum())
 }
 
-#[expect(clippy::disallowed_methods, reason = "the client beside it is measured meanwhile, in real time")]
+#[expect(clippy::disallowed_methods, reason = "the concurrent client is measured in real time during the sleep")]
 fn pause(time: Duration) {
     std::thread::sleep(time);
 }

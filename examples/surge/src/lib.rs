@@ -1,7 +1,7 @@
-//! Surge pricing: a ride costs more where many ask for one and few drivers are free.
+//! Surge pricing: a ride costs more where demand is high and few drivers are free.
 //!
-//! The topology reads ride requests and the drivers' locations, counts both in each cell of the city, and writes a
-//! price whenever one of the two counts changes. [`City`] makes up what it reads, for the demo and for tests.
+//! The topology reads ride requests and driver locations, counts both for each grid cell of the city, and writes a
+//! price whenever either count changes. [`City`] generates the input for the demo and for tests.
 
 mod city;
 
@@ -11,42 +11,42 @@ use std::time::Duration;
 use streams::Json;
 use streams::dsl::{StreamsBuilder, TimeWindows, Windowed};
 
-/// The same in SQL: each query writes a topic that the next one reads.
+/// The SQL version of the topology. Each query writes a topic that the next one reads.
 pub const SQL: &str = include_str!("surge.sql");
 
-/// Somebody asks for a ride. Records of `ride-requests` have the passenger as their key.
+/// A ride request. Records in `ride-requests` are keyed by passenger.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Ride {
-    /// Degrees.
+    /// The latitude, in degrees.
     pub lat: f64,
-    /// Degrees.
+    /// The longitude, in degrees.
     pub lon: f64,
 }
 
-/// A driver's last known place. Records of `driver-locations` have the driver as their key, so the topic is a table.
+/// A driver's last known location. Records in `driver-locations` are keyed by driver, so the topic is a table.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Driver {
-    /// Degrees.
+    /// The latitude, in degrees.
     pub lat: f64,
-    /// Degrees.
+    /// The longitude, in degrees.
     pub lon: f64,
-    /// Whether a passenger can get in.
+    /// Whether the driver is available for a ride.
     pub free: bool,
 }
 
-/// The price of a ride that begins in a cell. Records of `prices` have the cell as their key.
+/// The price of a ride that starts in a grid cell. Records in `prices` are keyed by cell.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Price {
-    /// Requests in the newest minute that had any.
+    /// The number of ride requests in the most recent minute that had any.
     pub requests: i64,
-    /// Drivers that are free.
+    /// The number of available drivers.
     pub drivers: i64,
-    /// How many times the usual price a ride costs: between 1 and 5.
+    /// The multiplier on the usual price, between 1 and 5.
     pub surge: f64,
 }
 
 impl Price {
-    /// The price for this demand and supply.
+    /// Computes the price for the given demand and supply.
     #[must_use]
     pub fn from_demand(requests: i64, drivers: i64) -> Price {
         let surge = (requests as f64 / drivers.max(1) as f64).clamp(1.0, 5.0);
@@ -54,13 +54,14 @@ impl Price {
     }
 }
 
-/// A piece of the city, about a kilometre wide, by its corner in the south-west.
+/// Returns the grid cell that contains a location. A cell is about a kilometer wide and is named after its southwest
+/// corner.
 #[must_use]
 pub fn grid_cell(lat: f64, lon: f64) -> String {
     format!("{:.2} {:.2}", (lat * 100.0).floor() / 100.0, (lon * 100.0).floor() / 100.0)
 }
 
-/// The topology.
+/// Adds the surge pricing topology to `builder`.
 pub fn build_topology(builder: &StreamsBuilder) {
     let minute = TimeWindows::of_size(Duration::from_secs(60)).grace(Duration::from_secs(10));
     let demand = builder
@@ -90,12 +91,12 @@ mod tests {
     #[test]
     fn guide_shows_same_sql_statements() {
         let page = include_str!("../../../docs/book/sql.md");
-        assert!(page.contains(super::SQL.trim()), "docs/book/sql.md has other statements than surge.sql");
+        assert!(page.contains(super::SQL.trim()), "the statements in docs/book/sql.md differ from surge.sql");
     }
 
     #[test]
     fn a_ride_costs_more_where_drivers_are_few() {
-        let mut driver = TestDriver::new(&Topology::build("surge", build_topology).expect("a topology"));
+        let mut driver = TestDriver::new(&Topology::build("surge", build_topology).expect("the topology should build"));
         let (lat, lon) = (52.525, 13.369);
         for (name, free) in [("ada", true), ("bo", true), ("cy", false)] {
             driver.pipe_input::<String, Json<Driver>>("driver-locations", name, Json(Driver { lat, lon, free }), 0);
@@ -103,7 +104,8 @@ mod tests {
         for second in 0..6 {
             driver.pipe_input::<String, Json<Ride>>("ride-requests", "eve", Json(Ride { lat, lon }), second * 1_000);
         }
-        let mut price = || driver.read::<String, Json<Price>>("prices").pop().expect("a price");
+        let mut price =
+            || driver.read::<String, Json<Price>>("prices").pop().expect("a price should have been written");
         assert_eq!(price(), ("52.52 13.36".to_owned(), Json(Price { requests: 6, drivers: 2, surge: 3.0 })));
         driver.pipe_input::<String, Json<Driver>>(
             "driver-locations",
@@ -111,7 +113,7 @@ mod tests {
             Json(Driver { lat, lon, free: true }),
             7_000,
         );
-        let price = driver.read::<String, Json<Price>>("prices").pop().expect("a price");
+        let price = driver.read::<String, Json<Price>>("prices").pop().expect("a price should have been written");
         assert_eq!(price.1, Json(Price { requests: 6, drivers: 3, surge: 2.0 }));
     }
 }

@@ -97,7 +97,7 @@ fn load_test_vectors() -> Vec<TestVector> {
                 [kind, versions, bytes, _] if bytes != "refused" => vectors.push(TestVector {
                     message: message.clone(),
                     kind: kind.to_owned(),
-                    versions: range(versions).expect("versions are two numbers"),
+                    versions: range(versions).expect("the version range should be two numbers"),
                     bytes: decode_hex(bytes),
                 }),
                 _ => {}
@@ -212,7 +212,7 @@ fn coordinator(seeds: &mut Seeds, vectors: &[TestVector]) {
             }
         }
     }
-    for line in read("crates/coordinator/group-coordinator/testdata/kafka-embedded.txt").lines() {
+    for line in read("crates/common/protocol/testdata/kafka-embedded.txt").lines() {
         if let [kind, _, bytes, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
             let kind = u8::from(kind == "assignment");
             seeds.entry("embedded").or_default().push([&[kind][..], &decode_hex(bytes)].concat());
@@ -232,9 +232,9 @@ fn add_golden_seeds(seeds: &mut Seeds) {
             let edit = [selector, 1, 0, 70, 0, 4, 1, 2, 3, 4, 7, 1, 0, 70];
             seeds.entry("recovery").or_default().push([&[choice as u8, 0, 0, 0, 0, 0][..], &edit].concat());
         }
-        let entries = std::fs::read_dir(data.join(partition)).expect("Kafka's partitions are checked in");
-        for path in entries.map(|entry| entry.expect("a folder can be listed").path()) {
-            let bytes = std::fs::read(&path).expect("a file can be read");
+        let entries = std::fs::read_dir(data.join(partition)).expect("Kafka's partitions should be checked in");
+        for path in entries.map(|entry| entry.expect("the directory should be listable").path()) {
+            let bytes = std::fs::read(&path).expect("the file should be readable");
             match path.extension().and_then(|suffix| suffix.to_str()) {
                 Some("index" | "timeindex" | "txnindex" | "snapshot") => {
                     seeds.entry("indexes").or_default().push(bytes)
@@ -247,7 +247,7 @@ fn add_golden_seeds(seeds: &mut Seeds) {
     for (kind, file) in
         [(0, "recovery-point-offset-checkpoint"), (0, "replication-offset-checkpoint"), (2, "meta.properties")]
     {
-        let bytes = std::fs::read(data.join(file)).expect("Kafka's files are checked in");
+        let bytes = std::fs::read(data.join(file)).expect("Kafka's files should be checked in");
         seeds.entry("checkpoints").or_default().push([&[kind][..], &bytes].concat());
     }
 }

@@ -23,7 +23,7 @@ use record::{BatchBuilder, BatchOptions, NewRecord};
 
 /// Encodes a request in the target's input format: time, length, and the frame without its size prefix.
 fn encode_fuzz_input(key: ApiKey, version: i16, body: &impl Encode) -> Vec<u8> {
-    let frame = encode_request(key, version, 7, Some("c"), body).expect("a sound request");
+    let frame = encode_request(key, version, 7, Some("c"), body).expect("the request should encode");
     with_time_prefix(&frame[4..])
 }
 

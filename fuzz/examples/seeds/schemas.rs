@@ -6,13 +6,13 @@ use serde_json::Value;
 pub(super) fn add(seeds: &mut Seeds) {
     let rows = |file: &str| -> Vec<Value> {
         let text = read(&format!("crates/services/schema-formats/testdata/{file}.jsonl"));
-        text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect()
+        text.lines().map(|line| serde_json::from_str(line).expect("each line should be JSON")).collect()
     };
     let text = |json: &Value| json.as_str().map_or_else(|| json.to_string(), str::to_owned);
     let kinds = ["AVRO", "JSON", "PROTOBUF"];
     let mut texts = Vec::new();
     for row in rows("matrix") {
-        let kind = kinds.iter().position(|kind| row["type"] == *kind).expect("a format") as u8;
+        let kind = kinds.iter().position(|kind| row["type"] == *kind).expect("the schema format should be known") as u8;
         let versions = row["versions"].as_array().expect("versions");
         texts.extend(versions.iter().map(|version| [&[kind], text(version).as_bytes()].concat()));
     }
@@ -38,7 +38,8 @@ pub(super) fn add(seeds: &mut Seeds) {
         .collect();
     let methods = ["GET", "POST", "PUT", "DELETE"];
     for (at, call) in rows("story").iter().enumerate().step_by(3) {
-        let method = methods.iter().position(|method| call["method"] == *method).expect("a method") as u8;
+        let method =
+            methods.iter().position(|method| call["method"] == *method).expect("the HTTP method should be known") as u8;
         let body = if call["body"].is_null() { String::new() } else { text(&call["body"]) };
         let known = &records[at % records.len()..(at % records.len() + 3).min(records.len())];
         let mut input = vec![known.len() as u8];

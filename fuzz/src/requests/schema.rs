@@ -54,7 +54,7 @@ pub(super) static MESSAGES: LazyLock<BTreeMap<&str, Message>> = LazyLock::new(||
     messages
 });
 
-#[expect(clippy::reversed_empty_ranges, reason = "no version")]
+#[expect(clippy::reversed_empty_ranges, reason = "the empty range stands for no versions")]
 const NO_VERSIONS: Versions = 1..=0;
 
 fn versions(text: &str) -> Versions {
@@ -74,7 +74,7 @@ fn parse_fields(lines: &mut std::iter::Peekable<impl Iterator<Item = &'static st
             is_array: words[1].starts_with("[]"),
             versions: versions(words[2]),
             nullable: flag("?").map_or(NO_VERSIONS, versions),
-            tag: tag.map(|(tag, tagged)| (tag.parse().expect("a tag"), versions(tagged))),
+            tag: tag.map(|(tag, tagged)| (tag.parse().expect("the tag should be a number"), versions(tagged))),
             is_never_compact: flag("fxnone").is_some(),
             default: flag("="),
             entity: flag(":").unwrap_or_default(),

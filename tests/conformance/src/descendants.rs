@@ -24,7 +24,7 @@ struct Process {
 
 /// Makes this process the parent of descendants whose own parent has ended.
 pub fn adopt_orphans() -> Result<(), TestError> {
-    set_child_subreaper(Some(rustix::process::getpid())).context("adopting orphans")
+    set_child_subreaper(Some(rustix::process::getpid())).context("becoming the child subreaper")
 }
 
 /// Terminates all descendant processes except `spared`, and returns those that did not exit on their own within
@@ -47,7 +47,7 @@ pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>
         }
         Ok(left.is_empty().then_some(()))
     };
-    poll_until(grace + CLIENT_DEADLINE, || "a process outlives SIGKILL".to_owned(), poll)?;
+    poll_until(grace + CLIENT_DEADLINE, || "a process survived SIGKILL".to_owned(), poll)?;
     Ok(killed.into_values().collect())
 }
 

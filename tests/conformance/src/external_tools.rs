@@ -44,7 +44,7 @@ pub fn psql() -> Result<PathBuf, TestError> {
     binary_from_package("postgresql-client", "psql", "--version")
 }
 
-/// Ensures that `run_ip` and `iptables` are installed, for creating and partitioning network namespaces.
+/// Ensures that `ip` and `iptables` are installed, for creating and partitioning network namespaces.
 pub fn ensure_network_tools() -> Result<(), TestError> {
     binary_from_package("iproute2", "ip", "-Version")?;
     debian_binary("iptables", "--version").map(drop)
@@ -57,7 +57,7 @@ fn binary_from_package(name: &str, binary: &str, version: &str) -> Result<PathBu
         return Ok(path);
     }
     if !rustix::process::geteuid().is_root() {
-        return skip(format!("{name} is not installed, and only root may install it (apt-get install {name})"));
+        return skip(format!("{name} is not installed, and installing it requires root (apt-get install {name})"));
     }
     let install =
         || run(Command::new("apt-get").args(["install", "-y", "--no-install-recommends", name]), FETCH_DEADLINE);
@@ -174,7 +174,7 @@ pub fn node_schemas() -> Result<PathBuf, TestError> {
         }
         let mut command = Command::new("npm");
         command.args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"]).current_dir(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "Confluent's Node client of schema registries")
+        skip_on_error(run(&mut command, FETCH_DEADLINE), "Confluent's Schema Registry client for Node")
     })?;
     Ok(dir.join("schemas.mjs"))
 }
@@ -189,7 +189,7 @@ pub fn browser_script(name: &str) -> Result<PathBuf, TestError> {
         std::fs::copy(&files[0], dir.join("package.json")).context("copying package.json")?;
         let mut command = Command::new("npm");
         command.args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"]).current_dir(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "the driver of browsers")
+        skip_on_error(run(&mut command, FETCH_DEADLINE), "the browser driver")
     })?;
     std::fs::copy(&files[1], dir.join(name)).context(name)?;
     Ok(dir.join(name))
@@ -201,7 +201,7 @@ pub fn java_schemas() -> Result<Vec<PathBuf>, TestError> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Schemas.java");
     let files = [manifests_dir().join("schemas/flink.pom.xml"), source];
     let dir = cached_dir("schemas-java", &files, |dir| {
-        fetch_maven_jars(&files[0], dir, "Apache Flink's format for schema registries")?;
+        fetch_maven_jars(&files[0], dir, "Apache Flink's Schema Registry format")?;
         let mut command = Command::new("javac");
         command.arg(format!("-J{C1_ONLY_JIT_FLAG}")).arg("-cp").arg(dir.join("*")).arg("-d").arg(dir).arg(&files[1]);
         run(&mut command, FETCH_DEADLINE).map(|_| ())
@@ -218,7 +218,7 @@ pub fn rust_schema_client() -> Result<PathBuf, TestError> {
         let mut command = Command::new("cargo");
         command.args(["build", "--quiet", "--locked", "--manifest-path"]).arg(source.join("Cargo.toml"));
         command.arg("--target-dir").arg(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "the Rust client of schema registries")
+        skip_on_error(run(&mut command, FETCH_DEADLINE), "the Rust Schema Registry client")
     })?;
     Ok(dir.join("debug/schemas-peer"))
 }
@@ -345,5 +345,5 @@ pub fn thalweg() -> Result<PathBuf, TestError> {
     if path.exists() {
         return Ok(path);
     }
-    fail(format!("{} is not built: cargo xtask test conformance", path.display()))
+    fail(format!("{} is not built; run `cargo xtask test conformance`", path.display()))
 }

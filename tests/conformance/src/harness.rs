@@ -40,7 +40,7 @@ fn create_unique_dir(parent: &Path) -> Result<PathBuf, TestError> {
             Err(error) => return Err(TestError::from(error).context(dir.display())),
         }
     }
-    fail(format!("{} holds what {MAX_RETAINED_RUNS} failed runs have left: remove it", parent.display()))
+    fail(format!("{} contains the files of {MAX_RETAINED_RUNS} failed runs; remove it", parent.display()))
 }
 
 /// State that all scenarios of a run share.
@@ -95,8 +95,8 @@ impl Harness {
         match left {
             _ if is_failure => went,
             Ok(left) if left.is_empty() => went,
-            Ok(left) => fail(format!("it left behind: {}", left.join("; "))),
-            Err(error) => Err(error.context("looking for what it left behind")),
+            Ok(left) => fail(format!("the scenario leaked: {}", left.join("; "))),
+            Err(error) => Err(error.context("checking for leaks")),
         }
     }
 
@@ -120,7 +120,7 @@ impl Harness {
         };
         let ended = poll_until(CLIENT_DEADLINE, String::new, || Ok(threads()?.is_empty().then_some(())));
         if ended.is_err() {
-            left.extend(threads()?.into_values().map(|name| format!("the thread `{name}` of the rig")));
+            left.extend(threads()?.into_values().map(|name| format!("harness thread `{name}`")));
         }
         Ok(left)
     }
@@ -186,7 +186,7 @@ impl ScenarioContext<'_> {
         }
         match slot.as_mut() {
             Some(java) => work(java),
-            None => Err(TestError::Failed("no JVM after starting one".to_owned())),
+            None => Err(TestError::Failed("the JVM is missing after being started".to_owned())),
         }
     }
 

@@ -115,17 +115,19 @@ impl Java {
         let sent = writeln!(self.commands, "{}\t{line}", self.last_command_id).and_then(|()| self.commands.flush());
         let reason = match sent.map(|()| self.responses.recv_timeout(deadline)) {
             Ok(Ok(Ok(response))) if response.command_id == self.last_command_id => return Ok(response),
-            Ok(Ok(Ok(response))) => format!("answer {} came to command {}", response.command_id, self.last_command_id),
+            Ok(Ok(Ok(response))) => {
+                format!("received response {} for command {}", response.command_id, self.last_command_id)
+            }
             Err(error) | Ok(Ok(Err(error))) => error.to_string(),
             Ok(Err(RecvTimeoutError::Timeout)) => {
-                format!("no answer within {deadline:?}; it is here: {}", self.stack_trace(&words.join(" ")))
+                format!("no response within {deadline:?}; stack trace: {}", self.stack_trace(&words.join(" ")))
             }
-            Ok(Err(RecvTimeoutError::Disconnected)) => "the JVM has ended".to_owned(),
+            Ok(Err(RecvTimeoutError::Disconnected)) => "the JVM has exited".to_owned(),
         };
         // The JVM cannot be reused: a late response would be mistaken for that of the next command.
         self.end();
         let logged = std::fs::read_to_string(&self.log).unwrap_or_default();
-        fail(format!("{}: {reason}; it logged: {}", describe(), tail(&logged)))
+        fail(format!("{}: {reason}; log: {}", describe(), tail(&logged)))
     }
 
     /// Lists earlier commands whose threads do not exit within `grace`, one per line.
@@ -208,7 +210,7 @@ impl Drop for Java {
     }
 }
 
-/// Reads the line `answer NUMBER CODE OUT ERR`, followed by `OUTBOUND_RULE` bytes of stdout and `ERR` bytes of stderr. Returns
+/// Reads the line `answer NUMBER CODE OUT ERR`, followed by `OUT` bytes of stdout and `ERR` bytes of stderr. Returns
 /// `None` at the end of the stream.
 fn read_response(from: &mut impl BufRead) -> std::io::Result<Option<ToolOutput>> {
     let mut line = Vec::new();
@@ -225,7 +227,7 @@ fn read_response(from: &mut impl BufRead) -> std::io::Result<Option<ToolOutput>>
         _ => None,
     };
     let Some(((command_id, code), (out, err))) = header else {
-        return Err(std::io::Error::other(format!("this stands where an answer begins: {line}")));
+        return Err(std::io::Error::other(format!("expected a response header, got: {line}")));
     };
     let mut text = |len: usize| {
         let mut bytes = vec![0; len];
@@ -264,10 +266,10 @@ mod tests {
     #[test]
     fn response_is_split_by_declared_lengths() {
         let mut bytes: &[u8] = b"answer 7 1 5 2\nout\n!er";
-        let response = read_response(&mut bytes).expect("well-formed").expect("one is there");
+        let response = read_response(&mut bytes).expect("well-formed").expect("there should be a response");
         assert_eq!((response.command_id, response.code), (7, 1));
         assert_eq!((response.stdout.as_str(), response.stderr.as_str()), ("out\n!", "er"));
-        assert!(read_response(&mut bytes).expect("the end is no error").is_none());
+        assert!(read_response(&mut bytes).expect("the end of the stream should not be an error").is_none());
     }
 
     #[test]

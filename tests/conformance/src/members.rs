@@ -166,7 +166,11 @@ impl Member {
             }
             let output = || tail(&self.lines.borrow().join("\n"));
             ensure(now() < until, || {
-                format!("{}: no {description} in {CLIENT_DEADLINE:?}; it said: {}", self.name, output())
+                format!(
+                    "{}: timed out waiting for {description} after {CLIENT_DEADLINE:?}; output: {}",
+                    self.name,
+                    output()
+                )
             })?;
             self.poll_lines(context, LINE_WAIT_SECONDS)?;
         }
@@ -188,7 +192,7 @@ impl Member {
                 })?;
                 more
             }
-            None => return fail(format!("{} is gone and was asked", self.name)),
+            None => return fail(format!("cannot poll {}: it has already stopped", self.name)),
         };
         if let Some(failed) = more.iter().find(|line| line.starts_with("failed ")) {
             return fail(format!("{}: {failed}", self.name));
@@ -202,7 +206,7 @@ impl Member {
         match self.body.borrow().as_ref() {
             Some(MemberRuntime::Java) => drop(context.java(|java| java.peer(&["member-stop", &self.name, "leave"]))?),
             Some(MemberRuntime::Process(running)) => running.send_sigterm()?,
-            None => return fail(format!("{} is gone already", self.name)),
+            None => return fail(format!("{} has already stopped", self.name)),
         }
         self.wait_until(context, "end", |lines| lines.iter().any(|line| line == "end").then_some(()))?;
         self.end(context)
@@ -349,7 +353,7 @@ fn collect_ownership_periods(
             Some(Event::Read(partition, start_offset, to)) => {
                 let session = open.get_mut(&partition);
                 let session = session.ok_or_else(|| {
-                    TestError::Failed(format!("{member} has not been assigned what it reads: {line}"))
+                    TestError::Failed(format!("{member} read a partition that it has not been assigned: {line}"))
                 })?;
                 let session = session.get_or_insert(OwnershipPeriod {
                     member: member.to_owned(),
@@ -364,8 +368,9 @@ fn collect_ownership_periods(
             }
             Some(Event::Committed(partition, offset)) => {
                 let session = open.get_mut(&partition).and_then(Option::as_mut);
-                let session = session
-                    .ok_or_else(|| TestError::Failed(format!("{member} commits what it has not read: {line}")))?;
+                let session = session.ok_or_else(|| {
+                    TestError::Failed(format!("{member} committed records that it has not read: {line}"))
+                })?;
                 session.committed = Some(offset);
             }
             None => {}
@@ -381,13 +386,13 @@ fn check_partition(
     end: u64,
     commits_its_own: bool,
 ) -> Result<(u64, u64), TestError> {
-    // Of two sessions that start at the same offset, the one that committed nothing came first.
+    // Of two ownership periods that start at the same offset, the one that committed nothing came first.
     sessions.sort_by_key(|session| (session.start_offset, session.committed.unwrap_or(session.start_offset)));
     let all = || sessions.iter().map(OwnershipPeriod::describe).collect::<Vec<_>>().join("; ");
     let (mut covered, mut committed, mut again) = (0, 0, 0);
     for session in &sessions {
         ensure(session.start_offset <= covered, || {
-            format!("records {covered} to {} were read by nobody: {}", session.start_offset, all())
+            format!("records {covered} to {} were not read by any member: {}", session.start_offset, all())
         })?;
         ensure(session.start_offset >= committed || !commits_its_own, || {
             format!("{} began at {}, but {committed} was committed: {}", session.member, session.start_offset, all())
@@ -430,15 +435,15 @@ mod tests {
 
     #[test]
     fn committed_records_must_not_be_reread() {
-        let reason =
-            reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 3 10")]).expect_err("4 was committed");
+        let reason = reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 3 10")])
+            .expect_err("rereading below committed offset 4 should fail");
         assert!(reason.contains("began at 3"), "{reason}");
     }
 
     #[test]
     fn skipped_record_is_detected() {
-        let reason =
-            reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 7 10")]).expect_err("6 is missing");
+        let reason = reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 7 10")])
+            .expect_err("skipping offset 6 should fail");
         assert!(reason.contains("records 6 to 7"), "{reason}");
         assert!(reread_count(&[("a", FIRST_MEMBER_LOG)]).is_err_and(|reason| reason.contains("up to 6 of 10")));
         assert!(

@@ -50,7 +50,8 @@ impl Network {
         let id = std::process::id().wrapping_mul(8) + NEXT_NETWORK_ID.fetch_add(1, Ordering::Relaxed);
         // This range is reserved for benchmarking (RFC 2544), so no real host uses it.
         let network = Network { name: format!("tw{}", id % 100_000), prefix: format!("198.18.{}", id % 256), len };
-        let no_right = |error| TestError::Skipped(format!("networks of machines cannot be made here: {error:?}"));
+        let no_right =
+            |error| TestError::Skipped(format!("cannot create network namespaces on this machine: {error:?}"));
         network.create().map_err(no_right)?;
         Ok(network)
     }

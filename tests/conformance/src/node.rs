@@ -322,7 +322,7 @@ impl Plan {
         wire::api_versions(&mut wire::connect(&address)?).context(format!("first request to {address}"))?;
         let time_to_first_response = now() - started;
         ensure(self.port == 0 || address.ends_with(&format!(":{}", self.port)), || {
-            format!("ready at {address}, asked for port {}", self.port)
+            format!("the broker is ready at {address}, but port {} was requested", self.port)
         })?;
         Ok(Node { kind: self.kind, address, child, time_to_first_response })
     }
@@ -354,7 +354,7 @@ impl Node {
         let kind = self.kind;
         let status: ExitStatus = self.child.terminate(CLIENT_DEADLINE)?;
         let clean = status.success() || (kind == BrokerKind::Kafka && status.code() == Some(143));
-        ensure(clean, || format!("SIGTERM ended it with {status}"))
+        ensure(clean, || format!("the broker exited with {status} after SIGTERM"))
     }
 
     /// Kills the broker with SIGKILL.

@@ -25,7 +25,7 @@ const MAX_BUFFERED_LINES: usize = 200_000;
 const LINES_DROPPED_MARKER: &str = "failed to keep more lines of this process: see its log file";
 
 /// Returns the real time. The harness measures and waits for real processes.
-#[expect(clippy::disallowed_methods, reason = "deadlines and figures of real processes")]
+#[expect(clippy::disallowed_methods, reason = "deadlines and measurements of real processes need the real clock")]
 pub fn now() -> Instant {
     Instant::now()
 }
@@ -115,11 +115,11 @@ pub fn run_unchecked(command: &mut Command, deadline: Duration) -> Result<Comman
             let output = receive.recv_timeout(OUTPUT_DRAIN_TIMEOUT);
             let output = output.map(|(_, stdout, stderr)| [stderr, stdout].concat()).unwrap_or_default();
             fail(format!(
-                "{command_line}: not done after {deadline:?}; it said: {}",
+                "{command_line}: not done after {deadline:?}; output: {}",
                 tail(&String::from_utf8_lossy(&output))
             ))
         }
-        Err(RecvTimeoutError::Disconnected) => fail(format!("{command_line}: its watcher died")),
+        Err(RecvTimeoutError::Disconnected) => fail(format!("{command_line}: the watcher thread died")),
     }
 }
 
@@ -149,7 +149,7 @@ pub fn tail(text: &str) -> String {
 /// Sends a signal to a process that this one has started.
 pub fn signal(pid: u32, signal: Signal) -> Result<(), TestError> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
-    let pid = pid.ok_or_else(|| TestError::Failed("a process id that is none".to_owned()))?;
+    let pid = pid.ok_or_else(|| TestError::Failed("invalid process ID".to_owned()))?;
     kill_process(pid, signal).map_err(|error| TestError::Failed(format!("signalling {pid:?}: {error}")))
 }
 
@@ -158,8 +158,8 @@ pub fn reap(child: &mut Child) -> Result<ExitStatus, TestError> {
     let pid = child.id();
     poll_until(
         CLIENT_DEADLINE,
-        || format!("process {pid} has not ended"),
-        || child.try_wait().context("waiting for the end"),
+        || format!("process {pid} has not exited"),
+        || child.try_wait().context("waiting for the process to exit"),
     )
 }
 
@@ -226,9 +226,9 @@ impl ChildProcess {
             seen = output.lines.len();
             let left = until.saturating_duration_since(now());
             if output.is_closed() || left.is_zero() {
-                let reason = if output.is_closed() { "ended" } else { "said nothing such in time" };
+                let reason = if output.is_closed() { "ended" } else { "timed out waiting for the expected output" };
                 let result = output.lines.join("\n");
-                return fail(format!("{}: {reason}; it said: {}", self.name, tail(&result)));
+                return fail(format!("{}: {reason}; output: {}", self.name, tail(&result)));
             }
             output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -293,7 +293,7 @@ impl ChildProcess {
             let left = until.saturating_duration_since(now());
             if left.is_zero() {
                 let result = output.lines.join("\n");
-                return fail(format!("{}: still runs after {deadline:?}; it said: {}", self.name, tail(&result)));
+                return fail(format!("{}: still running after {deadline:?}; output: {}", self.name, tail(&result)));
             }
             output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -369,7 +369,7 @@ pub fn cpu_seconds(pid: u32) -> Result<f64, TestError> {
     // The name is in parentheses and may contain any character.
     let fields = text.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace().skip(11).take(2);
     let ticks: Option<f64> = fields.map(|field| field.parse::<f64>().ok()).sum();
-    ticks.map(|ticks| ticks / TICKS_PER_SECOND).ok_or_else(|| TestError::Failed(format!("{path} has no times")))
+    ticks.map(|ticks| ticks / TICKS_PER_SECOND).ok_or_else(|| TestError::Failed(format!("{path} has no CPU times")))
 }
 
 #[cfg(test)]
@@ -390,7 +390,7 @@ mod tests {
         let Err(TestError::Failed(reason)) =
             run(&mut shell("echo said; echo why >&2; exit 3"), Duration::from_secs(20))
         else {
-            panic!("a status of 3 is no success")
+            panic!("exit status 3 should be a failure")
         };
         assert!(reason.contains("why") && reason.contains("said"), "{reason}");
     }
@@ -398,7 +398,7 @@ mod tests {
     #[test]
     fn large_output_on_both_pipes_does_not_block() {
         let script = "head -c 300000 /dev/zero >&2; head -c 300000 /dev/zero";
-        let output = run_unchecked(&mut shell(script), Duration::from_secs(20)).expect("it ends");
+        let output = run_unchecked(&mut shell(script), Duration::from_secs(20)).expect("the command should finish");
         assert_eq!((output.stdout.len(), output.stderr.len()), (300_000, 300_000));
     }
 
@@ -407,7 +407,7 @@ mod tests {
         let Err(TestError::Failed(reason)) =
             run(&mut shell("exec cat /dev/zero >/dev/null"), Duration::from_millis(50))
         else {
-            panic!("it never ends by itself")
+            panic!("the command should time out")
         };
         assert!(reason.contains("not done"), "{reason}");
     }
@@ -415,23 +415,24 @@ mod tests {
     #[test]
     fn dropped_output_lines_are_marked() {
         let log = std::env::temp_dir().join(format!("conformance-lines-{}.log", std::process::id()));
-        let running =
-            ChildProcess::start(&mut shell(&format!("seq {}", MAX_BUFFERED_LINES + 5)), &log).expect("it starts");
-        running.await_exit(Duration::from_secs(120)).expect("it ends");
+        let running = ChildProcess::start(&mut shell(&format!("seq {}", MAX_BUFFERED_LINES + 5)), &log)
+            .expect("the process should start");
+        running.await_exit(Duration::from_secs(120)).expect("the command should finish");
         assert_eq!(
             running.lines_from(MAX_BUFFERED_LINES - 1, Duration::ZERO),
             [&MAX_BUFFERED_LINES.to_string(), LINES_DROPPED_MARKER]
         );
-        std::fs::remove_file(&log).expect("its log is there");
+        std::fs::remove_file(&log).expect("the log file should exist");
     }
 
     #[test]
     fn await_line_finds_line_and_fails_after_exit() {
         let log = std::env::temp_dir().join(format!("conformance-{}.log", std::process::id()));
-        let running = ChildProcess::start(&mut shell("echo one; echo ready x:1; exec cat"), &log).expect("it starts");
+        let running = ChildProcess::start(&mut shell("echo one; echo ready x:1; exec cat"), &log)
+            .expect("the process should start");
         let found = running.await_line(Duration::from_secs(20), |line| line.strip_prefix("ready ").map(str::to_owned));
-        assert_eq!(found.expect("it says so"), "x:1");
+        assert_eq!(found.expect("the process should print its ready line"), "x:1");
         assert!(running.await_line(Duration::from_secs(20), |line| line.strip_prefix("never").map(str::len)).is_err());
-        std::fs::remove_file(log).expect("the log was written");
+        std::fs::remove_file(log).expect("the log file should exist");
     }
 }

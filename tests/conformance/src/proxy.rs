@@ -110,8 +110,8 @@ struct ProxyGlobalState {
 impl Proxy {
     /// Listens on `port` of 127.0.0.1 and forwards connections to `broker`.
     pub fn start(port: u16, broker: &str, fault: ProxyFault) -> Result<Proxy, TestError> {
-        let listener = TcpListener::bind(("127.0.0.1", port)).context("the proxy listens")?;
-        let address = listener.local_addr().context("the proxy's address")?.to_string();
+        let listener = TcpListener::bind(("127.0.0.1", port)).context("binding the proxy listener")?;
+        let address = listener.local_addr().context("getting the proxy's address")?.to_string();
         let stopping = Arc::new(AtomicBool::new(false));
         let (ends, broker) = (Arc::clone(&stopping), broker.to_owned());
         let of_all = Arc::new(ProxyGlobalState::default());
@@ -149,7 +149,7 @@ fn thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), TestEr
 
 /// Proxies one client connection with a thread per direction. Both exit when either socket closes.
 fn connect(client: TcpStream, broker: &str, shared: ConnectionState) -> Result<(), TestError> {
-    let broker = TcpStream::connect(broker).context("the proxy connects")?;
+    let broker = TcpStream::connect(broker).context("connecting the proxy to the broker")?;
     client.set_nodelay(true)?;
     broker.set_nodelay(true)?;
     let shared = Arc::new(shared);
@@ -157,7 +157,7 @@ fn connect(client: TcpStream, broker: &str, shared: ConnectionState) -> Result<(
     let (from_broker, to_broker) = (broker.try_clone()?, broker);
     let request_state = Arc::clone(&shared);
     thread("proxy requests", move || forward_frames(from_client, to_broker, |frame| request_state.request(frame)))?;
-    thread("proxy answers", move || forward_frames(from_broker, to_client, |frame| shared.handle_response(frame)))
+    thread("proxy responses", move || forward_frames(from_broker, to_client, |frame| shared.handle_response(frame)))
 }
 
 /// Forwards the frames that `change` produces for each input frame, until it returns `None`.

@@ -46,7 +46,7 @@ impl Share {
         match File::create_new(self.0.join(name)) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
-            Err(error) => Err(TestError::from(error).context(format!("taking {name} in {}", self.0.display()))),
+            Err(error) => Err(TestError::from(error).context(format!("claiming {name} in {}", self.0.display()))),
         }
     }
 }
@@ -111,7 +111,7 @@ mod tests {
     fn scenario_is_claimed_by_only_one_process() {
         let dir = test_util::TempDir::new("shared-scenarios");
         let share = || Share::from_dir(&dir.display().to_string());
-        let take = |share: Share, name| share.try_claim(name).expect("the folder is there");
+        let take = |share: Share, name| share.try_claim(name).expect("the directory should exist");
         assert!(take(share(), "a") && !take(share(), "a") && take(share(), "b"));
         assert!(Share::from_dir("no such folder").try_claim("a").is_err());
     }

@@ -4,14 +4,14 @@
 //!
 //! ```text
 //! ## name
-//! needs 68                     only where this API is served
-//! shared                       its digest is asked of every other client, too
-//! also sarama kafkajs          run by these clients, too, which run no others
-//! - node: why                  a client that cannot do it, and the reason
-//! - node<java: why             of a shared row: a client that cannot read what another one wrote
-//! > command                    an expectation follows, line by line
-//! >? command                   asked again until it is as expected: brokers learn of changes a moment later
-//! ! check                      looked up in the log on disk, not by a client
+//! needs 68                     run only if the broker supports this API key
+//! shared                       every other client must read the same digest from the row's topic
+//! also sarama kafkajs          also run by these clients, which run only such rows
+//! - node: why                  a client that does not support the row, and the reason
+//! - node<java: why             in a shared row: a client that cannot read what another one wrote
+//! > command                    followed by the expected output, line by line
+//! >? command                   retried until the output matches, because brokers apply changes with a delay
+//! ! check                      checked against the log on disk instead of by a client
 //! ```
 //!
 //! `$t` is the row's own topic and `$g` its own group. Expectations are recorded from Apache Kafka with its Java
@@ -125,7 +125,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Row>, TestError> {
             });
             continue;
         }
-        let Some(row) = rows.last_mut() else { return fail(format!("`{line}` stands before the first row")) };
+        let Some(row) = rows.last_mut() else { return fail(format!("`{line}` appears before the first row")) };
         let step = |kind, command: &str| Step { kind, command: command.to_owned(), expected: Vec::new() };
         if let Some(command) = line.strip_prefix(">? ") {
             row.steps.push(step(StepKind::Eventual, command));
@@ -144,7 +144,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Row>, TestError> {
         } else if let Some((client, reason)) = line.strip_prefix("- ").and_then(|limit| limit.split_once(": ")) {
             row.limits.push((client.to_owned(), reason.to_owned()));
         } else {
-            return fail(format!("row {}: `{line}` is nothing known", row.name));
+            return fail(format!("row {}: unrecognized line `{line}`", row.name));
         }
     }
     Ok(rows)
@@ -331,7 +331,7 @@ fn check(command: &str, data: &Path) -> Result<(), TestError> {
                 !batches.is_empty() && batches.iter().all(|batch| batch.has_producer() == (expected == "yes"));
             ensure(matches, || format!("`{command}`: {batches:?}"))
         }
-        _ => fail(format!("`{command}` is no check")),
+        _ => fail(format!("`{command}` is not a known check")),
     }
 }
 
@@ -374,14 +374,15 @@ mod tests {
     fn every_step_of_the_table_has_an_expectation() {
         for file in FILES {
             let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("table").join(file);
-            let rows = parse(&std::fs::read_to_string(&path).expect("the file is there")).expect("well-formed");
+            let rows =
+                parse(&std::fs::read_to_string(&path).expect("the table file should exist")).expect("well-formed");
             for row in &rows {
                 let bare = |step: &&super::Step| {
                     step.kind == StepKind::Once && step.expected.is_empty() && !step.command.starts_with("list ")
                 };
                 assert_eq!(row.steps.iter().find(bare), None, "{file}, {}", row.name);
                 let failed = row.steps.iter().flat_map(|step| &step.expected).find(|line| line.starts_with("failed "));
-                assert_eq!(failed, None, "{file}, {}: a broker's refusal has a name", row.name);
+                assert_eq!(failed, None, "{file}, {}: a broker error should be recorded by its name", row.name);
             }
         }
     }

@@ -78,10 +78,10 @@ impl TablePeer {
                     drop(self.child.kill());
                     let log = std::fs::read_to_string(&self.log).unwrap_or_default();
                     let reason = match reason {
-                        RecvTimeoutError::Timeout => "no answer in time",
-                        RecvTimeoutError::Disconnected => "it ended",
+                        RecvTimeoutError::Timeout => "timed out waiting for a response",
+                        RecvTimeoutError::Disconnected => "the peer exited",
                     };
-                    return fail(format!("{description}: {reason}; it said {output:?} and logged: {}", tail(&log)));
+                    return fail(format!("{description}: {reason}; output: {output:?}; log: {}", tail(&log)));
                 }
             }
         }
@@ -127,6 +127,6 @@ fn command(family: &str) -> Result<Command, TestError> {
         "sarama" => Ok(Command::new(external_tools::go_binary("sarama")?)),
         "node" => node("table.mjs"),
         "kafkajs" => node("kafkajs.mjs"),
-        other => fail(format!("`{other}` is no family of clients")),
+        other => fail(format!("`{other}` is not a known client family")),
     }
 }

@@ -37,7 +37,7 @@ impl Watchdog {
     }
 
     fn notify(&self, event: Option<&'static str>) {
-        self.events.send(event).expect("the watchdog ends after this");
+        self.events.send(event).expect("the watchdog thread should still be running");
     }
 }
 
@@ -48,11 +48,11 @@ fn watch(events: &Receiver<Option<&'static str>>, timeout: Duration) {
             continue;
         }
         println!(
-            "{name} has not ended after {timeout:?}, so this is killed: {:?}",
+            "{name} is still running after {timeout:?}; killing its processes: {:?}",
             descendants::terminate_all(None, Duration::ZERO)
         );
         if events.recv_timeout(POST_KILL_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            println!("test {name} ... FAILED: it waits for something that is no process");
+            println!("test {name} ... FAILED: it is still blocked after its processes were killed");
             std::process::exit(1);
         }
     }

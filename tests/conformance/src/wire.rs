@@ -12,14 +12,15 @@ pub type Row = (i16, i16, i16);
 
 /// Opens a connection with read and write timeouts.
 pub fn connect(address: &str) -> Result<TcpStream, TestError> {
-    let to = address.parse().map_err(|error| TestError::Failed(format!("{address} is no address: {error}")))?;
+    let to =
+        address.parse().map_err(|error| TestError::Failed(format!("{address} is not a valid address: {error}")))?;
     let stream = TcpStream::connect_timeout(&to, CLIENT_DEADLINE).context(format!("connecting to {address}"))?;
     stream.set_read_timeout(Some(CLIENT_DEADLINE)).context("read timeout")?;
     stream.set_write_timeout(Some(CLIENT_DEADLINE)).context("write timeout")?;
     Ok(stream)
 }
 
-/// Encodes a request frame: size, header v1 with client ID `harness`, and `body`.
+/// Encodes a request frame: size, header v1 with client ID `rig`, and `body`.
 pub fn frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
     let mut inner = Vec::new();
     inner.extend_from_slice(&api_key.to_be_bytes());
@@ -36,11 +37,11 @@ pub fn frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Ve
 /// Reads one response and returns its correlation ID and body, without the size prefix.
 pub fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>, TestError> {
     let mut size = [0; 4];
-    stream.read_exact(&mut size).context("reading a reply's size")?;
+    stream.read_exact(&mut size).context("reading the response size")?;
     let size = u32::from_be_bytes(size) as usize;
-    ensure((4..=FRAME_BYTES_MAX).contains(&size), || format!("a reply of {size} bytes"))?;
+    ensure((4..=FRAME_BYTES_MAX).contains(&size), || format!("invalid response size: {size} bytes"))?;
     let mut frame = vec![0; size];
-    stream.read_exact(&mut frame).context("reading a reply")?;
+    stream.read_exact(&mut frame).context("reading a response")?;
     Ok(frame)
 }
 
@@ -48,7 +49,7 @@ pub fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>, TestError> {
 pub fn api_versions(stream: &mut TcpStream) -> Result<Vec<Row>, TestError> {
     stream.write_all(&frame(18, 0, 7, &[])).context("sending ApiVersions")?;
     let (error, rows) = parse_api_versions(&read_frame(stream)?, 7)?;
-    ensure(error == 0, || format!("ApiVersions answered error {error}"))?;
+    ensure(error == 0, || format!("ApiVersions returned error {error}"))?;
     Ok(rows)
 }
 
@@ -65,21 +66,23 @@ pub fn is_leader(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<
     let response = read_frame(stream)?;
     // The error code follows the correlation ID, one topic name and one partition index.
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
-    let code = response.get(at..at + 2).ok_or_else(|| TestError::Failed("a short ListOffsets reply".to_owned()))?;
+    let code = response
+        .get(at..at + 2)
+        .ok_or_else(|| TestError::Failed("the ListOffsets response is too short".to_owned()))?;
     Ok(code == [0, 0])
 }
 
 /// Parses an ApiVersions v0 response into its error code and entries.
 pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec<Row>), TestError> {
     let got = frame.get(..4).map(|bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
-    ensure(got == Some(correlation_id), || format!("correlation id {got:?}, want {correlation_id}"))?;
+    ensure(got == Some(correlation_id), || format!("correlation ID {got:?}, expected {correlation_id}"))?;
     let short: Vec<i16> = frame[4..].chunks_exact(2).map(|pair| i16::from_be_bytes([pair[0], pair[1]])).collect();
     let (Some(&error), Some(&count)) = (short.first(), short.get(2)) else {
-        return fail(format!("an ApiVersions reply of {} bytes", frame.len()));
+        return fail(format!("the ApiVersions response has only {} bytes", frame.len()));
     };
     let rows: Vec<_> = short[3..].chunks_exact(3).map(|row| (row[0], row[1], row[2])).collect();
     ensure(rows.len() == usize::try_from(count).unwrap_or(usize::MAX), || {
-        format!("{} rows, {count} announced", rows.len())
+        format!("got {} entries, but the response declares {count}", rows.len())
     })?;
     Ok((error, rows))
 }
@@ -90,7 +93,7 @@ pub fn expect_close(stream: &mut TcpStream) -> Result<(), TestError> {
     match stream.read(&mut byte) {
         Ok(0) => Ok(()),
         Err(error) if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => Ok(()),
-        Ok(_) => fail("it answered instead of closing the connection"),
-        Err(error) => fail(format!("it did not close the connection: {error}")),
+        Ok(_) => fail("the broker responded instead of closing the connection"),
+        Err(error) => fail(format!("the broker did not close the connection: {error}")),
     }
 }

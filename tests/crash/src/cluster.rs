@@ -143,7 +143,7 @@ impl<'a> Cluster<'a> {
         let Some(member) = at.checked_sub(1).and_then(|at| self.members.get_mut(at)) else {
             return fail(format!("there is no node {id}"));
         };
-        let Some(running) = &member.process else { return fail(format!("node {id} does not run")) };
+        let Some(running) = &member.process else { return fail(format!("node {id} is not running")) };
         match (fault, &self.network) {
             (NodeFault::Kill, _) => return member.process.take().map_or(Ok(()), ChildProcess::kill),
             (NodeFault::Terminate, _) => {
@@ -156,7 +156,7 @@ impl<'a> Cluster<'a> {
             (NodeFault::DiskFailure, _) => member.volume()?.cut_power(JournalLost, &[])?,
             (NodeFault::Pause, _) => running.pause()?,
             (NodeFault::Isolate(journal), Some(network)) => network.isolate(at, journal)?,
-            (NodeFault::Isolate(_), None) => return fail("only a machine of its own can be cut off"),
+            (NodeFault::Isolate(_), None) => return fail("a network partition requires a network namespace per node"),
         }
         member.active_fault = Some(fault);
         Ok(())
@@ -250,7 +250,7 @@ impl<'a> Cluster<'a> {
 
 fn terminate(node: ChildProcess) -> Result<(), TestError> {
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("SIGTERM ended a node with {status}"))
+    ensure(status.success(), || format!("a node exited with {status} after SIGTERM"))
 }
 
 /// Cuts the power of these nodes. They are suspended first, because a node without power cannot report that its disk
@@ -275,7 +275,7 @@ fn read_segments(dir: &Path) -> Result<Vec<u8>, TestError> {
 
 impl Member {
     fn volume(&self) -> Result<&Volume, TestError> {
-        self.volume.as_ref().map_or_else(|| fail("this blow needs a volume"), Ok)
+        self.volume.as_ref().map_or_else(|| fail("this fault requires a volume"), Ok)
     }
 
     /// Kills the process and remounts its file system.
@@ -358,7 +358,7 @@ impl Reader {
     /// until it learns of its successor, and has fewer records.
     pub fn read_all(&mut self, cluster: &Cluster<'_>, at_least: usize) -> Result<(), TestError> {
         let message =
-            format!("{}-{} cannot be read to its end, which has {at_least} values", self.topic, self.partition);
+            format!("failed to read {}-{} to its end; expected at least {at_least} values", self.topic, self.partition);
         poll_until(
             CLIENT_DEADLINE,
             || message,

@@ -22,7 +22,7 @@ const MAX_WRITEBACK_RANGES: u64 = 12;
 /// A fault injected into the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeFault {
-    /// A power loss. Unless it is `suspend_first`, the node first sees its disk fail.
+    /// A power loss. Unless `suspend_first` is set, the node first sees its disk fail.
     LosePower {
         /// The effect on the file system journal.
         power_loss: PowerLossMode,
@@ -105,8 +105,8 @@ impl FaultStats {
     /// Formats a one-line summary.
     pub fn summary(&self) -> String {
         format!(
-            "{} blows, {} records acked with acks=all and {} with acks=1, {} commits: {} lost, {} duplicated, {} of acks=1 given up to \
-             power cuts; {} ms per round, slowest start {} ms",
+            "{} faults, {} records acked with acks=all and {} with acks=1, {} commits: {} lost, {} duplicated, {} \
+             acks=1 records lost to power losses; {} ms per fault, slowest start {} ms",
             self.fault_count,
             self.acked_all,
             self.acked_leader,
@@ -129,7 +129,7 @@ impl FaultSeries<'_> {
         while stats.fault_count < self.fault_count && stats.anomalies.is_empty() {
             let seed = rng.next();
             let fault_count = (self.fault_count - stats.fault_count).min(FAULTS_PER_ROUND);
-            FaultRound::new(self, seed)?.run(fault_count, &mut stats).context(format!("a life with seed {seed}"))?;
+            FaultRound::new(self, seed)?.run(fault_count, &mut stats).context(format!("round with seed {seed}"))?;
         }
         stats.elapsed = now() - started;
         Ok(stats)
@@ -264,7 +264,7 @@ impl FaultRound {
     }
 
     fn power_loss(&mut self, journal: PowerLossMode, ranges: &[(PathBuf, u64, u64)]) -> Result<(), TestError> {
-        let Some(volume) = &self.volume else { return fail("a power cut needs a volume") };
+        let Some(volume) = &self.volume else { return fail("a power loss requires a volume") };
         self.load.discard_responses();
         let invoked = self.load.shared.tick();
         volume.cut_power(journal, ranges)?;
@@ -304,7 +304,7 @@ impl FaultRound {
     }
 
     fn read_logs(&mut self) -> Result<(), TestError> {
-        let Some(node) = &self.node else { return fail("no node to look at") };
+        let Some(node) = &self.node else { return fail("no node to read from") };
         read_log(&mut self.load, &node.address, NodeState::Start)
     }
 }

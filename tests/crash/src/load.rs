@@ -100,7 +100,7 @@ impl SharedState {
     /// would continue from state that does not exist, such as the next sequence number.
     fn receive_response(&self, connection: &mut Connection) -> Result<Vec<u8>, TestError> {
         let body = connection.receive()?;
-        if self.power_loss_active.load(Ordering::SeqCst) { fail("the power is being cut") } else { Ok(body) }
+        if self.power_loss_active.load(Ordering::SeqCst) { fail("a power loss is in progress") } else { Ok(body) }
     }
 
     /// Sends a request, and returns its time span and response.
@@ -240,7 +240,7 @@ impl Load {
     pub fn close(&mut self) -> Result<(), TestError> {
         let rested = self.shared.gate.close(CLIENT_DEADLINE);
         self.collect_events();
-        if rested { Ok(()) } else { fail("a client still waits for an answer") }
+        if rested { Ok(()) } else { fail("a client is still waiting for a response") }
     }
 
     /// Waits until every batch started by an idempotent producer is acknowledged, then closes the gate.
@@ -249,7 +249,7 @@ impl Load {
         let drained = self.shared.gate.await_idle(CLIENT_DEADLINE);
         self.close()?;
         self.shared.draining.store(false, Ordering::SeqCst);
-        if drained { Ok(()) } else { fail("an idempotent producer does not get its batches acked") }
+        if drained { Ok(()) } else { fail("an idempotent producer still has unacknowledged batches") }
     }
 
     /// Adds an event that the harness itself observed or caused.
@@ -303,7 +303,7 @@ fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
         }
         world.record(&mut events);
         let reason = match ended {
-            Ok(()) => "it has nothing to send".to_owned(),
+            Ok(()) => "nothing to send".to_owned(),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         };
         world.gate.leave(number, client.is_done(), reason);

@@ -61,7 +61,7 @@ impl Options {
         while let Some(arg) = args.next() {
             let mut number = || {
                 let value = args.next().unwrap_or_default();
-                value.parse().map_err(|_| TestError::Failed(format!("{arg} wants a number, not `{value}`")))
+                value.parse().map_err(|_| TestError::Failed(format!("{arg} expects a number, not `{value}`")))
             };
             match arg.as_str() {
                 "--power-losses" => options.power_losses = u32::try_from(number()?).unwrap_or(u32::MAX),
@@ -71,10 +71,11 @@ impl Options {
                 "--partitions" => options.partitions = i32::try_from(number()?).unwrap_or(1).clamp(1, 10_000),
                 "--old-binary" => {
                     let binary = args.next().unwrap_or_default();
-                    options.older_binary = Some(std::fs::canonicalize(&binary).context(format!("--old-binary `{binary}`"))?);
+                    options.older_binary =
+                        Some(std::fs::canonicalize(&binary).context(format!("--old-binary `{binary}`"))?);
                 }
                 "--list" => options.list = true,
-                other if other.starts_with('-') => return fail(format!("`{other}` is no option")),
+                other if other.starts_with('-') => return fail(format!("unknown option `{other}`")),
                 word => options.name_filters.push(word.to_owned()),
             }
         }

@@ -31,7 +31,7 @@ fn compile_if_stale(name: &str) -> Result<PathBuf, TestError> {
     command.args(["-O1", "-Wall", "-o"]).arg(&binary).arg(&source);
     match run(&mut command, CLIENT_DEADLINE) {
         Ok(_) => Ok(binary),
-        Err(TestError::Failed(reason)) => Err(TestError::Skipped(format!("{name}.c cannot be compiled: {reason}"))),
+        Err(TestError::Failed(reason)) => Err(TestError::Skipped(format!("failed to compile {name}.c: {reason}"))),
         Err(skipped) => Err(skipped),
     }
 }

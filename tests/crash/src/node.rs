@@ -97,14 +97,14 @@ impl Node {
     /// Sends SIGTERM. Fails unless the node exits in time with status 0.
     pub fn stop(self) -> Result<(), TestError> {
         let status = self.process.terminate(CLIENT_DEADLINE).context("stopping the node")?;
-        ensure(status.success(), || format!("SIGTERM ended it with {status}"))
+        ensure(status.success(), || format!("the node exited with {status} after SIGTERM"))
     }
 
     /// Returns the end of the node's log, including its SIGQUIT state dump, for a stall report.
     pub fn report(&self) -> String {
         let is_last = |line: &str| line.contains("threads: ").then_some(());
         match self.process.send(Signal::QUIT).and_then(|()| self.process.await_line(STATE_DEADLINE, is_last)) {
-            Ok(()) => format!("the node said: {}", tail(&self.process.output_text())),
+            Ok(()) => format!("node output: {}", tail(&self.process.output_text())),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         }
     }

@@ -37,7 +37,9 @@ pub fn inject(thread: u32, call: &str, error: &str, nth: u32, trace: &Path) -> R
     let attached = running.await_line(CLIENT_DEADLINE, |line| line.contains("attached").then_some(()));
     match attached {
         Ok(()) => Ok(running),
-        Err(TestError::Failed(reason)) => Err(TestError::Skipped(format!("strace may not trace here: {reason}"))),
+        Err(TestError::Failed(reason)) => {
+            Err(TestError::Skipped(format!("strace is not permitted on this machine: {reason}")))
+        }
         Err(skipped) => Err(skipped),
     }
 }
@@ -52,7 +54,7 @@ pub fn await_injected(trace: &Path, deadline: Duration) -> Result<String, TestEr
             return Ok(line.to_owned());
         }
         if now() > until {
-            return fail(format!("no call was made to fail in {}", trace.display()));
+            return fail(format!("no injected failure in {}", trace.display()));
         }
         std::thread::yield_now();
     }

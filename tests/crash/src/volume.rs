@@ -68,7 +68,7 @@ impl Volume {
         let output = run(Command::new("df").args(["--output=avail", "-B1"]).arg(&self.mount_point), CLIENT_DEADLINE)?
             .stdout_text();
         let free = output.lines().nth(1).and_then(|line| line.trim().parse().ok());
-        free.ok_or_else(|| TestError::Failed(format!("df says: {output}")))
+        free.ok_or_else(|| TestError::Failed(format!("unexpected df output: {output}")))
     }
 
     /// Remounts the file system. No file on it may be open.
@@ -82,7 +82,7 @@ fn require_root() -> Result<(), TestError> {
     if rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    Err(TestError::Skipped("only root may mount a file system".to_owned()))
+    Err(TestError::Skipped("mounting a file system requires root".to_owned()))
 }
 
 /// A size-limited tmpfs.
@@ -140,7 +140,7 @@ fn image(dir: &Path, name: &str) -> PathBuf {
 fn skip(error: TestError) -> TestError {
     match error {
         TestError::Failed(reason) => {
-            TestError::Skipped(format!("no file system can be made and mounted here: {reason}"))
+            TestError::Skipped(format!("cannot create and mount a file system on this machine: {reason}"))
         }
         skipped @ TestError::Skipped(_) => skipped,
     }

@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn generated_pages_are_up_to_date() {
         for (page, text) in PAGES {
-            let written = std::fs::read_to_string(root().join(page)).expect("the page is there");
+            let written = std::fs::read_to_string(root().join(page)).expect("the page should exist");
             assert!(written == text(), "{page} is stale: run `cargo xtask book`");
         }
     }
@@ -117,7 +117,9 @@ mod tests {
     #[test]
     fn metrics_page_has_one_row_per_metric() {
         assert!(
-            metrics().contains("| `thalweg_commit_seconds` | Histogram |  | Duration of a group commit. |"),
+            metrics().contains(
+                "| `thalweg_commit_seconds` | Histogram |  | Duration of a group commit (batched disk sync). |"
+            ),
             "{}",
             metrics()
         );

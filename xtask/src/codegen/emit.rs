@@ -149,7 +149,7 @@ fn emit_struct(out: &mut String, message: &Message, s: &Struct) {
         let version_note = if field.versions.covers(present) {
             String::new()
         } else {
-            format!("/// In versions {}.\n", range(field.versions))
+            format!("/// Present in versions {}.\n", range(field.versions))
         };
         let _ = writeln!(out, "{version_note}pub {}: {},", names::field(&field.name), field_type(message, field));
     }
@@ -650,7 +650,7 @@ fn into_owned(out: &mut String, message: &Message, s: &Struct) {
     let _ = writeln!(
         out,
         "impl {name}<'_> {{
-            /// The same with strings and bytes of its own.
+            /// Converts this value into one that owns its strings and bytes.
             #[must_use]
             #[inline]
             pub fn into_owned(self) -> {name}<'static> {{

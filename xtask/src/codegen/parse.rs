@@ -19,7 +19,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Message>, String> {
             open = vec![(0, 2)];
             continue;
         }
-        let message = messages.last_mut().ok_or_else(|| parse_error("a field before any message".into()))?;
+        let message = messages.last_mut().ok_or_else(|| parse_error("a field appears before any message".into()))?;
         while open.last().is_some_and(|(_, level)| *level > indent) {
             open.pop();
         }
@@ -80,7 +80,7 @@ fn parse_header(line: &str) -> Result<Message, String> {
             "fx-" => {}
             _ if word.starts_with("fx") => message.flexible = versions(&word[2..])?,
             _ if word.starts_with('v') => message.versions = versions(&word[1..])?,
-            _ => message.key = Some(word.parse().map_err(|_| format!("`{word}` is not understood"))?),
+            _ => message.key = Some(word.parse().map_err(|_| format!("unrecognized word `{word}`"))?),
         }
     }
     if message.versions.is_empty() {
@@ -138,7 +138,7 @@ fn field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<u
             }
             _ if *flag == "key" => {}
             _ if *flag == "fxnone" => field.never_compact = true,
-            _ => return Err(format!("`{flag}` is not understood")),
+            _ => return Err(format!("unrecognized flag `{flag}`")),
         }
     }
     let opened = open_inline_struct(message, &field);

@@ -95,7 +95,7 @@ impl OciLayout<'_> {
         std::fs::remove_file(&rest).map_err(path_error(&rest))?;
         let names = process::output(self.root, &["tar", "--list", "--file", &paths[1]])?;
         if let Some(twice) = first_duplicate(&names) {
-            return Err(format!("the image's layer has {twice} twice, which podman refuses"));
+            return Err(format!("the image layer contains {twice} twice, which podman rejects"));
         }
         let diff_id = format!("sha256:{}", sha256(self.root, &layer)?);
         process::run(self.root, &["gzip", "--no-name", "--best", &paths[1]])?;
@@ -163,7 +163,9 @@ fn config(dockerfile: &str) -> Result<Value, String> {
             "ENTRYPOINT" => ("Entrypoint", json!(list()?)),
             "CMD" => ("Cmd", json!(list()?)),
             other => {
-                return Err(format!("{DOCKERFILE} has an instruction that images are not made with here: {other}"));
+                return Err(format!(
+                    "{DOCKERFILE} has an instruction that this image builder does not support: {other}"
+                ));
             }
         };
         config.insert(name.to_owned(), value);
@@ -184,7 +186,7 @@ mod tests {
     #[test]
     fn image_config_is_derived_from_dockerfile() {
         let text = "# a\nFROM scratch\nUSER 1:1\nVOLUME /d\nEXPOSE 1 2\nCMD [\"a\", \\\n  \"b\"]\n";
-        let config = config(text).expect("a Dockerfile");
+        let config = config(text).expect("the Dockerfile should parse");
         assert_eq!((config["User"].as_str(), config["Cmd"][1].as_str()), (Some("1:1"), Some("b")));
         assert!(config["Volumes"]["/d"].is_object() && config["ExposedPorts"]["2/tcp"].is_object());
         assert!(super::config("RUN make\n").is_err());

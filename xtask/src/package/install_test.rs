@@ -30,20 +30,20 @@ const SYSTEMD_UNIT: &str = "[Unit]\nAfter=multi-user.target thalweg.service\n[Se
                     StandardError=append:/root/said\nExecStart=/bin/bash /root/try.sh\n[Install]\nWantedBy=default.target\n";
 
 const POST_REBOOT_SCRIPT: &str = r#"
-says "the node serves after a reboot" systemctl is-active thalweg
+says "the node is running after a reboot" systemctl is-active thalweg
 thalweg consume rides --count 1 | grep Lagos
-says "nothing was to be recovered" test -z "$(journalctl --boot --unit thalweg --no-pager | grep 'not closed' || true)"
+says "no recovery was needed" test -z "$(journalctl --boot --unit thalweg --no-pager | grep 'not closed' || true)"
 echo '# mine' >> /etc/thalweg/server.properties
 @UPGRADE@
-says "the newer version is there" test "$(dpkg-query --show --showformat '${Version}' thalweg)" = @NEXT@
-says "my configuration stays" grep mine /etc/thalweg/server.properties
+says "the newer version is installed" test "$(dpkg-query --show --showformat '${Version}' thalweg)" = @NEXT@
+says "the edited configuration is preserved" grep mine /etc/thalweg/server.properties
 says "the service runs again" systemctl is-active thalweg
 thalweg consume rides --count 1 | grep Lagos
 apt remove --yes thalweg
-says "the service is gone" test ! -e /usr/bin/thalweg
-says "the records stay" test -d /var/lib/thalweg/data
+says "the service is removed" test ! -e /usr/bin/thalweg
+says "the data is preserved" test -d /var/lib/thalweg/data
 apt purge --yes thalweg
-says "the configuration is gone" test ! -e /etc/thalweg/server.properties
+says "the configuration is removed" test ! -e /etc/thalweg/server.properties
 "#;
 
 pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), String> {
@@ -74,7 +74,7 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
     let output = std::fs::read_to_string(files.join("said")).map_err(path_error(&files))?;
     println!("{output}");
     if !ended.success() || !files.join("done").exists() {
-        return Err(format!("the last of these commands failed; the machine is in {}", machine.display()));
+        return Err(format!("the last command above failed; the container's files are in {}", machine.display()));
     }
     std::fs::remove_dir_all(&machine).map_err(path_error(&machine))
 }

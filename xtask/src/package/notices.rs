@@ -16,7 +16,8 @@ pub(super) fn render(root: &Path, target: &str) -> Result<String, String> {
     let mut tree = vec!["cargo", "tree", "--locked", "--target", target, "--edges=normal", "--prefix=none"];
     tree.extend(EXECUTABLES.iter().flat_map(|name| ["--package", name]));
     let tree = process::output(root, &tree)?;
-    let linked: BTreeSet<String> = tree.lines().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
+    let linked: BTreeSet<String> =
+        tree.lines().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
     let metadata = ["cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", target];
     let metadata: Value = serde_json::from_str(&process::output(root, &metadata)?)
         .map_err(|error| format!("failed to parse the output of cargo metadata: {error}"))?;

@@ -45,7 +45,7 @@ fn check_machine_specific(file: &SourceFile) -> Vec<Finding> {
     for (number, line) in file.text.lines().enumerate() {
         for mark in MACHINE_SPECIFIC_PATTERNS.iter().filter(|mark| line.contains(**mark)) {
             let at = format!("{}:{}", file.path, number + 1);
-            findings.push(Finding::new(at, format!("`{mark}` is a path or host of one machine")));
+            findings.push(Finding::new(at, format!("`{mark}` is a machine-specific path or host")));
         }
     }
     findings
@@ -60,17 +60,17 @@ fn check_rust_conventions(file: &SourceFile) -> Vec<Finding> {
         let number = index + 1;
         let at = || format!("{}:{number}", file.path);
         for placeholder in PLACEHOLDERS.iter().filter(|placeholder| line.contains(**placeholder)) {
-            findings.push(Finding::new(at(), format!("`{placeholder}` is a placeholder: finish it or leave it out")));
+            findings.push(Finding::new(at(), format!("`{placeholder}` is a placeholder: implement it or remove it")));
         }
         let in_test = all_test || regions.iter().any(|&(from, to)| (from..=to).contains(&number));
         if in_test && SLEEP_CALLS.iter().any(|sleep| line.contains(sleep)) {
-            findings.push(Finding::new(at(), "a test never sleeps: wait for the condition, with a deadline"));
+            findings.push(Finding::new(at(), "tests must not sleep: wait for the condition with a deadline"));
         }
     }
     if !all_test && !is_generated(file) && !file.text.trim_start().starts_with("//!") {
         findings.push(Finding::new(
             &file.path,
-            "starts with no `//!` header: what it is, its invariants, what it does not know",
+            "missing `//!` header: describe the module's purpose, its invariants and what is out of its scope",
         ));
     }
     findings

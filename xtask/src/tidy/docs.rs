@@ -19,7 +19,7 @@ pub(super) fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<
             };
             if !exists(&path) {
                 let at = format!("{}:{number}", page.path);
-                findings.push(Finding::new(at, format!("names `{path}`, which does not exist")));
+                findings.push(Finding::new(at, format!("refers to `{path}`, which does not exist")));
             }
         }
     }

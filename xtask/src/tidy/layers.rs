@@ -45,7 +45,7 @@ struct Crate<'a> {
 
 /// Checks every package of `cargo metadata --no-deps`.
 pub(super) fn check(metadata: &Value) -> Result<Vec<Finding>, String> {
-    let packages = metadata["packages"].as_array().ok_or("cargo metadata names no packages")?;
+    let packages = metadata["packages"].as_array().ok_or("cargo metadata lists no packages")?;
     let mut findings = Vec::new();
     let mut crates = BTreeMap::new();
     for package in packages {
@@ -71,13 +71,13 @@ fn read(package: &Value) -> Result<Crate<'_>, Finding> {
     let in_crates = manifest.contains("/crates/");
     let kind = match stated["kind"].as_str() {
         Some(kind) if CRATE_KINDS.contains(&kind) => kind,
-        Some(kind) => return Err(missing(&format!("kind `{kind}` is none of {CRATE_KINDS:?}"))),
+        Some(kind) => return Err(missing(&format!("kind `{kind}` is not one of {CRATE_KINDS:?}"))),
         None if in_crates => return Err(missing("needs a `kind`")),
         None => DEV_KIND,
     };
     let layer = stated["layer"].as_u64();
     if layer.is_none() && kind != DEV_KIND {
-        return Err(missing("needs a `layer`, a number from 0"));
+        return Err(missing("needs a `layer`, a non-negative integer"));
     }
     let list = package["dependencies"].as_array().map(Vec::as_slice).unwrap_or_default();
     let dependencies = list
@@ -92,15 +92,17 @@ fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Find
     for &(name, only_dev) in &from.dependencies {
         let at = format!("{}/Cargo.toml", from.name);
         if from.kind == "pure" && !only_dev && IMPURE_CRATES.contains(&name) {
-            findings
-                .push(Finding::new(&at, format!("a pure crate must not depend on `{name}`: its shell does the IO")));
+            findings.push(Finding::new(
+                &at,
+                format!("a pure crate must not depend on `{name}`: do I/O in the crate that calls it"),
+            ));
         }
         let (Some(to), Some(from_layer)) = (crates.get(name), from.layer) else { continue };
         let Some(to_layer) = to.layer else {
             if !only_dev {
                 findings.push(Finding::new(
                     &at,
-                    format!("a crate in a layer must not depend on `{name}`, a developer's crate"),
+                    format!("a crate in a layer must not depend on the development-only crate `{name}`"),
                 ));
             }
             continue;
@@ -109,7 +111,7 @@ fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Find
         if !allowed {
             findings.push(Finding::new(
                 &at,
-                format!("layer {from_layer} must not import `{name}` of layer {to_layer}: only strictly lower layers"),
+                format!("layer {from_layer} must not import `{name}` from layer {to_layer}: only strictly lower layers are allowed"),
             ));
         }
         if from.kind == "pure" && to.kind != "pure" && !only_dev {
@@ -131,7 +133,7 @@ mod tests {
     }
 
     fn findings(packages: Vec<Value>) -> Vec<String> {
-        let found = check(&json!({ "packages": packages })).expect("metadata has packages");
+        let found = check(&json!({ "packages": packages })).expect("the metadata should have packages");
         found.into_iter().map(|finding| finding.message).collect()
     }
 

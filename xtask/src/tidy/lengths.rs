@@ -40,12 +40,12 @@ pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
         if lines > MAX_FILE_LINES {
             findings.push(Finding::new(
                 &file.path,
-                format!("{lines} lines without tests, {MAX_FILE_LINES} at most: split it"),
+                format!("{lines} lines without tests, the limit is {MAX_FILE_LINES}: split the file"),
             ));
         } else if lines > SOFT_MAX_FILE_LINES {
             findings.push(Finding::warning(
                 &file.path,
-                format!("{lines} lines without tests, {SOFT_MAX_FILE_LINES} wanted"),
+                format!("{lines} lines without tests, the soft limit is {SOFT_MAX_FILE_LINES}"),
             ));
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn find_unreachable_tests(files: &[SourceFile]) -> Vec<Finding> {
             && rust::mask_comments_and_literals(&file.text).contains("#[test]")
     };
     let message =
-        "its crate says `test = false`, so this file's tests never run: move them to the crate's `tests` folder";
+        "this file's tests never run because its crate sets `test = false`: move them to the crate's `tests` directory";
     files.iter().filter(never_runs).map(|file| Finding::new(&file.path, message)).collect()
 }
 
@@ -62,7 +62,7 @@ fn member(file: &SourceFile) -> Vec<Finding> {
         {
             findings.push(Finding::new(
                 &at,
-                format!("`{name}` has a version: versions stand in the root's [workspace.dependencies]"),
+                format!("`{name}` has a version: declare versions in the root's [workspace.dependencies]"),
             ));
         }
     }

@@ -20,74 +20,90 @@ const CATCH_UP_CASE: &str = "cluster-catch-up";
 const MANY_PARTITIONS_CASE: &str = "cluster-partitions";
 
 pub(super) const TARGETS: &[Target] = &[
-    target(KILL_CASE, "a node is killed: the median gap in ms", AtMost(300.0), |run| {
+    target(KILL_CASE, "a node is killed: median acknowledgement gap in ms", AtMost(300.0), |run| {
         max_ack_gap(run, KILL_CASE, MetricSeries::median)
     }),
-    target(KILL_CASE, "the same: the worst gap", AtMost(1_000.0), |run| {
+    target(KILL_CASE, "same case: worst acknowledgement gap in ms", AtMost(1_000.0), |run| {
         max_ack_gap(run, KILL_CASE, MetricSeries::worst)
     }),
-    target(RESTART_CASE, "a node is restarted: the worst gap in ms", AtMost(150.0), |run| {
+    target(RESTART_CASE, "a node is restarted: worst acknowledgement gap in ms", AtMost(150.0), |run| {
         max_ack_gap(run, RESTART_CASE, MetricSeries::worst)
     }),
-    target(RESTART_CASE, "the same: errors that reach the application", AtMost(0.0), |run| {
+    target(RESTART_CASE, "same case: errors that reach the application", AtMost(0.0), |run| {
         thalweg_series(run, RESTART_CASE, ERRORS).map(MetricSeries::worst)
     }),
-    target(NETWORK_PARTITION_CASE, "a host is silent: the worst gap in ms", AtMost(5_000.0), |run| {
+    target(NETWORK_PARTITION_CASE, "a host is unreachable: worst acknowledgement gap in ms", AtMost(5_000.0), |run| {
         max_ack_gap(run, NETWORK_PARTITION_CASE, MetricSeries::worst)
     }),
-    target(CONTROLLER, "the active controller dies: ms until a topic is made, the worst", AtMost(1_000.0), |run| {
-        thalweg_series(run, CONTROLLER, TOPIC_CREATION_TIME).map(MetricSeries::worst)
+    target(
+        CONTROLLER,
+        "the active controller is killed: worst time until a topic is created, in ms",
+        AtMost(1_000.0),
+        |run| thalweg_series(run, CONTROLLER, TOPIC_CREATION_TIME).map(MetricSeries::worst),
+    ),
+    target(
+        LARGE_BATCH_CASE,
+        "64 KiB batches, three replicas, pagecache: MB/s relative to Kafka",
+        AtLeast(10.0),
+        |run| page_cache_ratio(run, RATE),
+    ),
+    target(LARGE_BATCH_CASE, "same case: CPU per GB relative to Kafka", AtMost(0.1), |run| {
+        page_cache_ratio(run, CPU_BYTES)
     }),
-    target(LARGE_BATCH_CASE, "64 KiB batches, three replicas, pagecache: MB/s, of Kafka's", AtLeast(10.0), |run| {
-        page_cache_ratio(run, RATE)
-    }),
-    target(LARGE_BATCH_CASE, "the same: CPU per GB, of Kafka's", AtMost(0.1), |run| page_cache_ratio(run, CPU_BYTES)),
-    target(LARGE_BATCH_CASE, "the same under fsync: MB/s on disk, of three synced copies", AtLeast(0.6), |run| {
-        ratio(run, LARGE_BATCH_CASE, RATE, CEILING)
-    }),
-    target(DEPTH_64_CASE, "1 KiB batches, 64 in flight: MB/s on disk, of Kafka's in memory", AtLeast(10.0), |run| {
-        ratio(run, DEPTH_64_CASE, RATE, KAFKA)
-    }),
-    target(DEPTH_64_CASE, "the same: CPU per GB, of Kafka's", AtMost(0.1), |run| {
+    target(
+        LARGE_BATCH_CASE,
+        "same case with fsync: MB/s relative to writing three synced copies",
+        AtLeast(0.6),
+        |run| ratio(run, LARGE_BATCH_CASE, RATE, CEILING),
+    ),
+    target(
+        DEPTH_64_CASE,
+        "1 KiB batches, 64 in flight: MB/s with fsync relative to Kafka without fsync",
+        AtLeast(10.0),
+        |run| ratio(run, DEPTH_64_CASE, RATE, KAFKA),
+    ),
+    target(DEPTH_64_CASE, "same case: CPU per GB relative to Kafka", AtMost(0.1), |run| {
         ratio(run, DEPTH_64_CASE, CPU_BYTES, KAFKA)
     }),
-    target(DEPTH_5_CASE, "1 KiB batches, 5 in flight: p50, of 2 fdatasync + 0.5 ms", AtMost(1.0), |run| {
+    target(DEPTH_5_CASE, "1 KiB batches, 5 in flight: p50 relative to 2 fdatasyncs + 0.5 ms", AtMost(1.0), |run| {
         Some(
             run.best(DEPTH_5_CASE, THALWEG, P50.name)?
                 / (2.0 * run.best(DEPTH_5_CASE, CEILING, FDATASYNC_P50.name)? + 500.0),
         )
     }),
-    target(CATCH_UP_CASE, "a follower catches up: MB/s, of one node's ingest", AtLeast(0.6), |run| {
+    target(CATCH_UP_CASE, "a follower catches up: MB/s relative to one node's ingest rate", AtLeast(0.6), |run| {
         Some(
             thalweg_series(run, CATCH_UP_CASE, CATCH_UP_RATE)?.median()
                 / thalweg_series(run, CATCH_UP_CASE, RATE)?.median(),
         )
     }),
-    target(CATCH_UP_CASE, "the same: p99 of a producer beside it, of its p99 without", AtMost(2.0), |run| {
-        Some(
-            thalweg_series(run, CATCH_UP_CASE, P99_UNDER_LOAD)?.median()
-                / thalweg_series(run, CATCH_UP_CASE, P99)?.median(),
-        )
-    }),
+    target(
+        CATCH_UP_CASE,
+        "same case: p99 of a concurrent producer relative to its p99 without the catch-up",
+        AtMost(2.0),
+        |run| {
+            Some(
+                thalweg_series(run, CATCH_UP_CASE, P99_UNDER_LOAD)?.median()
+                    / thalweg_series(run, CATCH_UP_CASE, P99)?.median(),
+            )
+        },
+    ),
     target(
         MANY_PARTITIONS_CASE,
-        "10,000 partitions with three replicas: the time to make them, of Kafka's",
+        "10,000 partitions with three replicas: creation time relative to Kafka",
         AtMost(0.333),
         |run| ratio(run, MANY_PARTITIONS_CASE, TOPIC_CREATION_TIME, KAFKA),
     ),
+    target(MANY_PARTITIONS_CASE, "same case: median acks=all p99 on another topic, in us", AtMost(50_000.0), |run| {
+        thalweg_series(run, MANY_PARTITIONS_CASE, P99_UNDER_LOAD).map(MetricSeries::median)
+    }),
     target(
         MANY_PARTITIONS_CASE,
-        "the same: p99 of another topic's acks=all in us, the median",
-        AtMost(50_000.0),
-        |run| thalweg_series(run, MANY_PARTITIONS_CASE, P99_UNDER_LOAD).map(MetricSeries::median),
-    ),
-    target(
-        MANY_PARTITIONS_CASE,
-        "the same: ms from a node's death until all are led, the median",
+        "same case: median ms from a node failure until all partitions have leaders",
         AtMost(1_000.0),
         |run| thalweg_series(run, MANY_PARTITIONS_CASE, LEADER_FAILOVER_TIME).map(MetricSeries::median),
     ),
-    target(MANY_PARTITIONS_CASE, "the same: % of a core that three idle nodes take, the median", AtMost(5.0), |run| {
+    target(MANY_PARTITIONS_CASE, "same case: median CPU use of three idle nodes, in % of a core", AtMost(5.0), |run| {
         thalweg_series(run, MANY_PARTITIONS_CASE, IDLE).map(MetricSeries::median)
     }),
 ];

@@ -17,7 +17,7 @@ const DELETION_FETCHES_CASE: &str = "deletion-fetches";
 pub(super) const TARGETS: &[Target] = &[
     target(
         NORMAL_DISK_CASE,
-        "10,000 partitions come and go: the slowest answer, in ms above the usual p99",
+        "creating and deleting 10,000 partitions: slowest response, in ms above the usual p99",
         AtMost(50.0),
         |run| {
             Some((max_latency_us(run, NORMAL_DISK_CASE)? - thalweg_series(run, NORMAL_DISK_CASE, P99)?.median()) / 1e3)
@@ -25,23 +25,31 @@ pub(super) const TARGETS: &[Target] = &[
     ),
     target(
         SLOW_DISK_CASE,
-        "the same with 5 ms added to every sync: the slowest answer, in syncs",
+        "same case with 5 ms added to every sync: slowest response, in multiples of one sync",
         AtMost(10.0),
         |run| Some(max_latency_us(run, SLOW_DISK_CASE)? / thalweg_series(run, SLOW_DISK_CASE, GROUP_COMMIT)?.median()),
     ),
-    target(DELETION_SPACE_CASE, "a topic is deleted: ms until its space is free, the worst", AtMost(1_000.0), |run| {
-        thalweg_series(run, DELETION_SPACE_CASE, SPACE_RECLAIM_TIME).map(MetricSeries::worst)
-    }),
-    target(DELETION_SPACE_CASE, "the same: deleted files that stay open", AtMost(0.0), |run| {
+    target(
+        DELETION_SPACE_CASE,
+        "a topic is deleted: worst time until its space is free, in ms",
+        AtMost(1_000.0),
+        |run| thalweg_series(run, DELETION_SPACE_CASE, SPACE_RECLAIM_TIME).map(MetricSeries::worst),
+    ),
+    target(DELETION_SPACE_CASE, "same case: deleted files that stay open", AtMost(0.0), |run| {
         thalweg_series(run, DELETION_SPACE_CASE, DELETED_OPEN).map(MetricSeries::worst)
     }),
     target(
         DELETION_FETCHES_CASE,
-        "a consumer of a deleted topic, Java: factor between its fetches and those at Kafka",
+        "Java consumer of a deleted topic: factor between its fetch counts on Thalweg and on Kafka",
         AtMost(2.0),
         |run| factor(run, FETCHES_JAVA),
     ),
-    target(DELETION_FETCHES_CASE, "the same with franz-go", AtMost(2.0), |run| factor(run, FETCHES_GO)),
+    target(
+        DELETION_FETCHES_CASE,
+        "franz-go consumer of a deleted topic: factor between its fetch counts on Thalweg and on Kafka",
+        AtMost(2.0),
+        |run| factor(run, FETCHES_GO),
+    ),
 ];
 
 /// Returns the maximum latency of any bystander, in microseconds.

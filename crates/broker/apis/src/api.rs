@@ -37,8 +37,8 @@ where
     }))
 }
 
-/// Works like [`ask_controller`] for a request that was already partly rejected; `finish` adds those errors to the
-/// response. If `is_left` is false, nothing is sent to the controller.
+/// Works like [`reply_via_controller`] for a request that was already partly rejected; `finish` adds those errors to
+/// the response. If `is_left` is false, nothing is sent to the controller.
 fn forward_remaining<R>(
     context: &Arc<NodeContext>,
     caller: &Caller,

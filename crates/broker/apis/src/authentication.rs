@@ -222,10 +222,11 @@ impl Authentication {
         let Some(certificate) = &peer.certificate else { return Ok(None) };
         let listeners = self.listeners.load();
         let Some(login) = listeners.get(&*peer.listener) else { return Ok(None) };
-        let name = subject(certificate).ok_or("its certificate has no name that can be read")?;
+        let name = subject(certificate).ok_or("the client certificate has no readable subject name")?;
         let user = login.mapping_rules.apply(&name);
-        user.map(Some)
-            .ok_or_else(|| format!("no rule of ssl.principal.mapping.rules fits its certificate, `{name}`").into())
+        user.map(Some).ok_or_else(|| {
+            format!("no rule in ssl.principal.mapping.rules matches the client certificate `{name}`").into()
+        })
     }
 
     /// Returns a snapshot of the users of a mechanism.
@@ -328,12 +329,12 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Sa
     if mechanism == Mechanism::Plain {
         let jaas = value("sasl.jaas.config").ok_or_else(|| {
             let listener = listener.to_ascii_lowercase();
-            format!("PLAIN has no users: name them with listener.name.{listener}.plain.sasl.jaas.config")
+            format!("PLAIN has no users; define them in listener.name.{listener}.plain.sasl.jaas.config")
         })?;
         let module = parse_login_module(jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         if module.simple_class_name() != "PlainLoginModule" {
             return Err(format!(
-                "sasl.jaas.config for PLAIN specifies {}, and not the required PlainLoginModule",
+                "sasl.jaas.config for PLAIN specifies {}, but PlainLoginModule is required",
                 module.class
             )
             .into());

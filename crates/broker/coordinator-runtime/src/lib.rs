@@ -31,9 +31,9 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The group protocols that `group.coordinator.rebalance.protocols` enables besides the classic one.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupProtocols {
-    /// KIP-848.
+    /// Whether the consumer protocol (KIP-848) is enabled.
     pub consumer: bool,
-    /// KIP-1071.
+    /// Whether the streams protocol (KIP-1071) is enabled.
     pub streams: bool,
 }
 
@@ -84,9 +84,9 @@ impl Coordinators {
     /// Returns a producer ID that has never been assigned.
     ///
     /// # Errors
-    /// Always fails with COORDINATOR_LOAD_IN_PROGRESS, as in Kafka, because an idempotent producer retries on it. Some
-    /// clients treat NOT_CONTROLLER as fatal, and COORDINATOR_NOT_AVAILABLE makes them look up a coordinator for which
-    /// they have no key.
+    /// Every failure is reported as COORDINATOR_LOAD_IN_PROGRESS, as in Kafka, because an idempotent producer retries
+    /// on it. Some clients treat NOT_CONTROLLER as fatal, and COORDINATOR_NOT_AVAILABLE makes them look up a
+    /// coordinator for which they have no key.
     pub async fn next_producer_id(&self) -> Result<ProducerId, ApiError> {
         let request = AllocateProducerIdsRequest {
             broker_id: self.context.node_id.0,

@@ -182,7 +182,7 @@ impl SharePartitionManager {
 
 fn not_leader_error(leader: NodeId) -> ApiError {
     let reason = match leader {
-        NodeId::NONE => "this node is not the partition leader any more".to_owned(),
+        NodeId::NONE => "this node is no longer the partition leader".to_owned(),
         leader => format!("node {leader} is the partition leader"),
     };
     ApiError::new(ErrorCode::NotLeaderOrFollower, reason)

@@ -57,9 +57,9 @@ mod tests {
         for succeeds in [true, false] {
             let shared = Arc::clone(&halt);
             let task = tokio::spawn(async move {
-                let _guard = shared.panic_guard("a copier");
+                let _guard = shared.panic_guard("a replica fetcher");
                 tokio::task::yield_now().await;
-                assert!(succeeds, "an invariant");
+                assert!(succeeds, "simulated invariant violation");
             });
             assert_eq!((task.await.is_ok(), halt.reason().is_none()), (succeeds, succeeds));
         }

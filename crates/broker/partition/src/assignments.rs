@@ -76,7 +76,7 @@ mod tests {
         assignments.add((topic, 0), Uuid(1_000));
         assignments.add((topic, 1), Uuid::LOST_DIR);
         let first = requests();
-        assert_eq!(requests(), first, "its answer was lost");
+        assert_eq!(requests(), first, "an unacknowledged assignment should be resent");
         assignments.add((topic, 1), Uuid(2_000));
         assignments.mark_processed(&first[0]);
         let second = requests();

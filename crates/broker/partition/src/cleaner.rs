@@ -44,7 +44,7 @@ pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: Thread<'_
             false
         }
         Err(error) => {
-            tracing::error!(partition = %partition.tp, %error, "the log cannot be compacted, and is left as it is until the next start: `thalweg storage verify` tells more");
+            tracing::error!(partition = %partition.tp, %error, "failed to compact the log; skipping it until the next restart. Run `thalweg storage verify` for details");
             partition.set_uncleanable();
             manager.context.metrics.cleaner.uncleanable_partitions.add(1);
             true
@@ -117,7 +117,7 @@ fn execute_plan(
     let tally = cleaning.stats();
     let elapsed_ms = manager.context.clock.monotonic().since(started).as_millis();
     let (before, after) = (plan.bytes(), tally.written_bytes);
-    tracing::info!(partition = %partition.tp, before, after, to = %cleaning.cleaned_end_offset(), elapsed_ms, "the log is compacted");
+    tracing::info!(partition = %partition.tp, before, after, to = %cleaning.cleaned_end_offset(), elapsed_ms, "compacted the log");
     Ok(tally)
 }
 

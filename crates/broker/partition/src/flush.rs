@@ -74,8 +74,8 @@ fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirH
     Ok(())
 }
 
-/// The number of logs flushed with the same two syncs. A ticket only names its files and keeps none open, but ten
-/// thousand tickets take megabytes.
+/// The number of logs flushed with the same two syncs. A pending flush only names its files and keeps none open, but
+/// ten thousand of them take megabytes.
 const FLUSH_BATCH_SIZE: usize = 1_024;
 
 /// Flushes the logs of one log directory, in groups that share syncs. `closes` prepares them for a clean restart.
@@ -106,8 +106,8 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
 /// Writes one of the offset checkpoints of a log dir.
 pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
-    // Read this before taking the checkpoint lock: the metadata publisher holds the quorum and may be waiting for that
-    // lock.
+    // Read this before taking the checkpoint lock: the metadata publisher holds the quorum's lock and may be waiting
+    // for the checkpoint lock.
     let is_metadata_dir = handle.dir.path() == manager.context.config.metadata_log_dir;
     let metadata =
         (name == checkpoint_name::RECOVERY_POINT && is_metadata_dir).then(|| manager.context.quorum.recovery_point());

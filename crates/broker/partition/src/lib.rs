@@ -35,7 +35,7 @@ pub use partition::PartitionView;
 pub use placement::FoundPartitionDirs;
 pub use preload::{ParallelRunner, Preloader};
 
-/// The replicas on this node and the disks that they are on, as Kafka's `ReplicaManager`.
+/// The replicas on this node and the disks that they are on. Corresponds to Kafka's `ReplicaManager`.
 pub struct ReplicaManager {
     /// The node.
     pub context: Arc<node_context::NodeContext>,
@@ -382,8 +382,8 @@ fn resolve_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (T
     let node = |name: &str| manager.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
     let mut resolved = TopicConfig::resolve(&node, &local).unwrap_or_else(|reason| {
         // Values are validated before they are accepted, so this can only be a value written by another Kafka version.
-        tracing::error!(topic, %reason, "topic configs cannot be read: using the defaults");
-        TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs are valid")
+        tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
+        TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs should be valid")
     });
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
         // Clients rely on committed offsets, so a crash must not roll them back. Likewise, local segments are deleted

@@ -1,10 +1,11 @@
 //! Moves replicas between the log directories of this node (AlterReplicaLogDirs, KIP-113).
 //!
 //! ```text
-//! 1. A copy grows in a folder `TOPIC-N.ID-future` of the other log dir, as in Kafka, up to the high watermark.
-//! 2. The metadata say that the replica is in that log dir.
-//! 3. Under the partition's lock: the rest is copied and synced, the copy's folder gets the partition's name, and
-//!    the old folder is renamed for removal.
+//! 1. The log is copied up to the high watermark into a future log, `TOPIC-N.ID-future`, in the destination log
+//!    directory, as in Kafka.
+//! 2. The metadata assigns the replica to the destination log directory.
+//! 3. Under the partition's lock, the rest is copied and synced, the future log's directory gets the partition's
+//!    name, and the old directory is renamed for deletion.
 //! ```
 //!
 //! Records are acknowledged from only one directory at a time. A crash during step 3 may leave two complete directories
@@ -366,7 +367,7 @@ impl LogDirMoveStep<'_> {
         // restart without the old log directory would find nothing and create an empty log.
         copy.flush()?;
         handle.dir.sync_names()?;
-        tracing::info!(partition = %tp, target_dir = %handle.dir.path().display(), "the replica moves to another log dir");
+        tracing::info!(partition = %tp, target_dir = %handle.dir.path().display(), "moving the replica to another log dir");
         Ok(copy)
     }
 
@@ -507,6 +508,6 @@ mod tests {
         assert!(moves.end(key, 1));
         assert_eq!(moves.next(Monotonic(0)).map(|(_, target_dir, ..)| target_dir), Some(2));
         moves.pending.lock().clear();
-        assert!(!moves.end(key, 1), "somebody has taken it back");
+        assert!(!moves.end(key, 1), "ending a canceled move should return false");
     }
 }

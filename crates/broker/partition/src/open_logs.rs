@@ -34,7 +34,7 @@ struct NewPartitionsInDir {
     missing_dir_error: Option<LogError>,
     /// The temporary topic ID files, which are synced before they are renamed.
     temp_id_files: Vec<PathBuf>,
-    /// Sync tickets for the new directory entries.
+    /// The pending syncs of the new directory entries.
     names: Vec<PendingLogSync>,
 }
 
@@ -242,5 +242,5 @@ impl Partitions {
 }
 
 fn log_open_failure(tp: &TopicPartition, error: &LogError) {
-    tracing::error!(partition = %tp, %error, "the log cannot be opened");
+    tracing::error!(partition = %tp, %error, "failed to open the log");
 }

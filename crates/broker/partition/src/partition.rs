@@ -162,8 +162,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns how to enqueue the partition with the committer to reach status `status`. Returns `NotQueued` if it already has,
-    /// or will after the commit batching delay.
+    /// Returns how to enqueue the partition with the committer so that it reaches `status`. Returns `NotQueued` if it
+    /// already has that status, or will after the commit batching delay.
     fn queue(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
         if !self.replica.has_unsynced_records() || self.commit_queue_status >= status || self.is_delaying_commit() {
             return CommitQueueStatus::NotQueued;
@@ -204,7 +204,7 @@ impl State {
         woken
     }
 
-    /// Returns the waiters and observer to notify if the high watermark has advanced past `before`.
+    /// Returns the waiters and listener to notify if the high watermark has advanced past `before`.
     fn high_watermark_wakeups(&mut self, before: Offset) -> HighWatermarkWakeups {
         let now = self.replica.high_watermark();
         if now <= before {
@@ -251,7 +251,7 @@ impl State {
     }
 }
 
-/// The waiters and observer to notify of a new high watermark, once no lock is held.
+/// The waiters and listener to notify of a new high watermark, once no lock is held.
 #[derive(Default)]
 struct HighWatermarkWakeups {
     wakeups: Vec<Arc<Signal>>,
@@ -336,7 +336,7 @@ impl Partition {
         }
     }
 
-    /// Sets the observer, replacing any previous one.
+    /// Sets the high watermark listener, replacing any previous one.
     pub fn set_listener(&self, observer: Weak<dyn HighWatermarkListener>) {
         self.lock().listener = Some(observer);
     }

@@ -233,8 +233,8 @@ pub(super) fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
             directory_id = directory,
             partitions = partitions.len(),
             primary = %partitions[0],
-            "partitions are in a log dir that this node does not have: they are offline until it is in log.dirs again, \
-             another node leads them and they can be copied, or their topics are deleted"
+            "partitions are in a missing log directory; they stay offline until it is back in log.dirs, they can be \
+             replicated from a new leader, or their topics are deleted"
         );
     }
 }

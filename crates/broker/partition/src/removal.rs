@@ -75,7 +75,7 @@ impl Partitions {
         match self.rename(tp, dir, "delete", renamed) {
             Ok(path) => self.dirs[dir].deletions.add(Deletion::for_dir(path, files, delay_ms)),
             Err(error) => {
-                tracing::error!(partition = %tp, %error, "the folder of a deleted topic cannot be renamed");
+                tracing::error!(partition = %tp, %error, "failed to rename the directory of a deleted partition");
             }
         }
         if renamed.dir_count >= RENAMES_PER_SYNC {
@@ -134,7 +134,7 @@ impl Partitions {
         let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
         for (tp, found) in std::mem::take(&mut *self.found_dirs.lock()).into_iter().chain(twins) {
             if let Err(error) = self.rename_stray(&tp, found.dir, "it does not belong to any topic", &mut renamed) {
-                tracing::error!(partition = %tp, %error, "stray partition directory cannot be put aside (renamed)");
+                tracing::error!(partition = %tp, %error, "failed to rename a stray partition directory");
             }
         }
         self.sync_renamed(renamed);

@@ -83,16 +83,16 @@ impl TieringWorker {
             };
             match done {
                 Ok(()) if deleted.is_none() && retention_ms > 0 => {
-                    tracing::info!(topic_id = %key.0, partition = key.1, retention_ms, "the copies of a deleted topic are kept for now");
+                    tracing::info!(topic_id = %key.0, partition = key.1, retention_ms, "retaining the remote segments of a deleted topic");
                 }
                 Ok(()) => {
-                    tracing::info!(topic_id = %key.0, partition = key.1, "the copies of a deleted topic are deleted");
+                    tracing::info!(topic_id = %key.0, partition = key.1, "deleted the remote segments of a deleted topic");
                 }
                 Err(reason) => {
                     let retry_at = Instant::now() + MAX_BACKOFF;
                     self.backoffs.borrow_mut().insert(key, TieringBackoff { retry_at, time: MAX_BACKOFF });
                     self.manager.context.metrics.tiered_storage.failures.add(1);
-                    tracing::warn!(topic_id = %key.0, partition = key.1, %reason, "copies of a deleted topic stay for now");
+                    tracing::warn!(topic_id = %key.0, partition = key.1, %reason, "failed to clean up the remote segments of a deleted topic; retrying later");
                 }
             }
         }

@@ -155,7 +155,7 @@ impl TieringWorker {
                 let time = before.map_or(MIN_BACKOFF, |time| (2 * time).min(MAX_BACKOFF));
                 self.backoffs.borrow_mut().insert(key, TieringBackoff { retry_at: Instant::now() + time, time });
                 self.manager.context.metrics.tiered_storage.failures.add(1);
-                tracing::warn!(partition = %partition.tp, %reason, again_in_s = time.as_secs(), "tiered storage lags behind");
+                tracing::warn!(partition = %partition.tp, %reason, again_in_s = time.as_secs(), "tiered storage task failed; retrying after a backoff");
                 false
             }
         }
@@ -239,7 +239,7 @@ impl TieringWorker {
             if checkpointed != Ok(true) || partition.log_start_offset() < plan.log_start {
                 return Err(format!("failed to advance the log start offset to {}", plan.log_start).into());
             }
-            tracing::info!(partition = %partition.tp, log_start = %plan.log_start, "old records are deleted from all tiers");
+            tracing::info!(partition = %partition.tp, log_start = %plan.log_start, "deleted old records from local and remote storage");
             return Ok(true);
         }
         for id in plan.deletions {

@@ -1,9 +1,10 @@
 //! Tiered storage on a node (KIP-405): uploads closed segments of the partitions that it leads to an object store, and
 //! reads them back for consumers.
 //!
-//! The state is built by replaying `__remote_log_metadata`, which each node reads for the partitions that it hosts.
-//! `remote_logs` decides what is uploaded and deleted, and the leader acts on a decision only after reading its record back.
-//! Uploads and reads each have their own thread, so neither waits for the other and no event loop waits for the store.
+//! The state is built by replaying `__remote_log_metadata`, which each node reads for the partitions that it hosts. The
+//! `remote_log` crate decides what is uploaded and deleted, and the leader acts on a decision only after reading its
+//! record back. Uploads and reads each have their own thread, so neither waits for the other and no event loop waits
+//! for the store.
 
 mod deletions;
 mod error;

@@ -93,14 +93,14 @@ impl MetadataTopic {
         };
         written.await.map_err(|error| {
             self.producer.take();
-            format!("{METADATA_TOPIC} cannot be written: {error}")
+            format!("failed to write to {METADATA_TOPIC}: {error}")
         })?;
         let mut read_to = remote_logs.consumed_offsets.subscribe();
         let is_read = read_to.wait_for(|read| read.get(&partition).is_some_and(|to| to.0 >= end));
         match tokio::time::timeout(READ_BACK_TIMEOUT, is_read).await {
             Ok(Ok(_)) => Ok(()),
             _ => {
-                Err(format!("{METADATA_TOPIC}-{partition} cannot be read: its records before {end} did not come back")
+                Err(format!("failed to read back the records of {METADATA_TOPIC}-{partition} before offset {end}")
                     .into())
             }
         }
@@ -159,7 +159,7 @@ pub(super) async fn consume_metadata(
         for index in reached {
             remote_logs.metadata_cache.lock().complete.insert(index);
             remote_logs.update_partitions(&manager, index);
-            // Readers wait for this.
+            // Wake the remote reads that are waiting for the metadata to load.
             remote_logs.consumed_offsets.send_modify(|_| {});
         }
     }
@@ -216,7 +216,7 @@ fn apply_records(manager: &ReplicaManager, remote_logs: &RemoteLogManager, recor
                 }
             }
             Some(Err(reason)) => {
-                tracing::error!(partition = records.partition, offset = %record.offset, %reason, "a record of {METADATA_TOPIC} is passed over");
+                tracing::error!(partition = records.partition, offset = %record.offset, %reason, "skipped an invalid record in {METADATA_TOPIC}");
             }
             None => {}
         }

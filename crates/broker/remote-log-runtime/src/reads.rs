@@ -72,7 +72,7 @@ pub fn to_file_range(records: Records, from: usize, len: usize) -> FileRange {
 type RemoteReadHandle<T> = JoinHandle<Result<T, ApiError>>;
 
 fn storage_error(error: &RemoteStorageError) -> ApiError {
-    ApiError::new(ErrorCode::KafkaStorageError, format!("tiered storage cannot be read: {error}"))
+    ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read from tiered storage: {error}"))
 }
 
 /// Starts a remote read. The read continues even if nothing waits for it anymore, and its result then stays in the
@@ -143,7 +143,7 @@ impl RemoteLogManager {
         let runtime = self.read_runtime.get().ok_or_else(|| busy_error("tiered storage is not ready for reads yet"))?;
         let permit = Arc::clone(&self.read_permits).try_acquire_owned();
         let permit = permit
-            .map_err(|_| busy_error("remote.log.reader.max.pending.tasks reads of tiered storage wait already"))?;
+            .map_err(|_| busy_error("too many pending tiered storage reads (remote.log.reader.max.pending.tasks)"))?;
         Ok(runtime.spawn(async move {
             let read = reading.await;
             drop(permit);
@@ -169,7 +169,7 @@ impl RemoteLogManager {
         // This channel is also notified whenever a metadata partition has been read to its end.
         let known = async { while !self.metadata_cache.lock().is_complete(key) && read_to.changed().await.is_ok() {} };
         let waited = tokio::time::timeout(METADATA_LOAD_TIMEOUT, known).await;
-        waited.map_err(|_| busy_error("it is not known yet what tiered storage has of this partition"))
+        waited.map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))
     }
 
     /// Returns the remote segment that contains `offset`, and the later ones, which may hold transaction markers.

@@ -55,7 +55,7 @@ impl RemoteLogManager {
             state.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))
         })?;
         reading.await.map_err(|_| {
-            ApiError::new(ErrorCode::UnknownServerError, "internal error: a tiered storage read broke an invariant")
+            ApiError::new(ErrorCode::UnknownServerError, "internal error: a tiered storage read violated an invariant")
         })?
     }
 

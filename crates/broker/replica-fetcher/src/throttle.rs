@@ -135,7 +135,8 @@ mod tests {
     #[test]
     fn only_out_of_sync_replicas_are_throttled() {
         let lines = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\nlisteners=PLAINTEXT://127.0.0.1:0\n";
-        let node = NodeConfig::from_properties(&Properties::parse(lines)).expect("a sound file").config;
+        let node =
+            NodeConfig::from_properties(&Properties::parse(lines)).expect("the properties should be valid").config;
         let mut image = MetadataImage::default();
         let topic = TopicRecord { name: "t".into(), topic_id: Uuid(7), ..TopicRecord::default() };
         let partition = PartitionRecord {
@@ -158,11 +159,11 @@ mod tests {
         assert!(wait(3).is_some_and(|wait| wait.is_zero()));
         throttle.count(ReplicationRole::Leader, Monotonic(0), 100_000);
         assert!(wait(3).is_some_and(|wait| !wait.is_zero()));
-        assert_eq!(wait(2), None, "acks=all waits for it");
+        assert_eq!(wait(2), None, "an in-sync replica should not be throttled");
         assert_eq!(
             throttle.wait(ReplicationRole::Follower, &image, &t0, NodeId(3), Monotonic(0)),
             None,
-            "no rate is set"
+            "nothing should be throttled without a configured rate"
         );
     }
 }

@@ -20,8 +20,8 @@ use types::Monotonic;
 const MAX_DELAY_ROUNDS: u32 = 2;
 /// The maximum delay for a deep pipeline, in rounds.
 const DEEP_PIPELINE_DELAY_ROUNDS: u32 = 8;
-/// A pipeline is deep if a commit completes at least `DEEP_ANSWERED * (left + 1)` requests, where `left` are still
-/// waiting. A producer that does not wait for responses reaches a factor of about [`MAX_DELAY_ROUNDS`].
+/// A pipeline is deep if a commit completes at least `DEEP_PIPELINE_RATIO * (left + 1)` requests, where `left` are
+/// still waiting. A producer that does not wait for responses reaches a factor of about [`MAX_DELAY_ROUNDS`].
 const DEEP_PIPELINE_RATIO: usize = 12;
 /// A pipeline no longer counts as deep after this many paused rounds in which it has not reached its depth. The count
 /// resets whenever it does.

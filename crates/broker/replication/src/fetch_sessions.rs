@@ -14,7 +14,8 @@ use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
 /// The epoch of a request that wants no session, or closes the one that it names.
 const FINAL_EPOCH: i32 = -1;
-/// Partitions that all sessions may hold together, about 200 bytes each (S48). Kafka bounds only the sessions.
+/// The maximum number of partitions in all sessions together, at about 200 bytes each (S48). Kafka limits only the
+/// number of sessions.
 pub const SESSION_PARTITIONS_MAX: usize = 200_000;
 /// How long a session is safe from eviction.
 const EVICTION_AGE_MS: i64 = 120_000;

@@ -65,7 +65,7 @@ pub enum StartError {
     #[error("the controller rejected this broker: {0}")]
     Rejected(#[from] ApiError),
     /// A listener could not be bound.
-    #[error("listener {listener} cannot listen on {address}: {source}")]
+    #[error("failed to bind listener {listener} to {address}: {source}")]
     Bind {
         /// The listener's name.
         listener: String,
@@ -188,7 +188,7 @@ impl Node {
         let is_client =
             |name: &str| self.broker.context.config.listener(name).is_some_and(|listener| !listener.is_controller);
         let found = self.bound_addr.iter().find(|(name, _)| is_client(name)).or(self.bound_addr.first());
-        found.expect("a node has a listener").1
+        found.expect("a node should have a listener").1
     }
 
     /// Returns the address and security settings for in-process clients, which connect to the inter-broker listener as
@@ -374,7 +374,7 @@ fn failed(broker: &Broker) -> Option<String> {
 /// partitions.
 fn all_log_dirs_failed_error(config: &NodeConfig, handles: &[LogDirHandle]) -> Option<String> {
     let mut for_logs = handles.iter().filter(|handle| config.log_dirs.iter().any(|path| path == handle.dir.path()));
-    for_logs.all(LogDirHandle::is_offline).then(|| "every log dir has failed".to_owned())
+    for_logs.all(LogDirHandle::is_offline).then(|| "all log directories have failed".to_owned())
 }
 
 /// Tells the controller that the broker is shutting down, so that no more requests are routed to it.
@@ -428,6 +428,6 @@ fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), p
 
 fn join(thread: JoinHandle<()>) {
     if thread.join().is_err() {
-        tracing::error!("a thread of the node broke an invariant");
+        tracing::error!("a thread of the node panicked");
     }
 }

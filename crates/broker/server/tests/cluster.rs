@@ -46,7 +46,10 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 async fn client(cluster: &Cluster) -> Client {
     let bootstrap = cluster.bootstrap();
     let connect = Client::connect(&bootstrap, ClientOptions::default());
-    tokio::time::timeout(TIMEOUT, connect).await.expect("in time").expect("a node answers")
+    tokio::time::timeout(TIMEOUT, connect)
+        .await
+        .expect("the operation should not time out")
+        .expect("the client should connect")
 }
 
 async fn create_topic(client: &Client, name: &str, partitions: i32) {
@@ -58,7 +61,7 @@ async fn create_topic(client: &Client, name: &str, partitions: i32) {
         configs,
         ..NewTopic::default()
     };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
 }
 
 /// Creates a topic with one partition and the cluster's default replication factor.
@@ -84,7 +87,8 @@ async fn setup(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer)
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     create_topic(&client, "t", partitions).await;
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     (cluster, client, producer)
 }
 
@@ -92,8 +96,11 @@ async fn produce(producer: &Producer, topic: &str, values: std::ops::Range<u32>)
     for value in values {
         let value = value.to_string();
         let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
-        let delivery = producer.send(topic, &record).await.expect("it is taken");
-        tokio::time::timeout(TIMEOUT, delivery.wait()).await.expect("in time").expect("it is confirmed");
+        let delivery = producer.send(topic, &record).await.expect("the record should be buffered");
+        tokio::time::timeout(TIMEOUT, delivery.wait())
+            .await
+            .expect("the operation should not time out")
+            .expect("the record should be acknowledged");
     }
 }
 
@@ -106,10 +113,13 @@ async fn consume(client: &Client, topic: &str, count: usize) -> Vec<u32> {
 /// order.
 async fn read(client: &Client, isolation: Isolation, topic: &str, partition: i32, count: usize) -> Vec<u32> {
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
-    consumer.assign(topic, partition, Start::Earliest).await.expect("the partition is there");
+    consumer.assign(topic, partition, Start::Earliest).await.expect("the partition should exist");
     let mut values = Vec::new();
     while values.len() < count {
-        let polled = tokio::time::timeout(TIMEOUT, consumer.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, consumer.poll())
+            .await
+            .expect("the operation should not time out")
+            .expect("the poll should succeed");
         for records in polled {
             values.extend(cluster::nodes::values(&records));
         }
@@ -123,7 +133,8 @@ async fn i1_acknowledged_records_survive_loss_of_any_node() {
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
         cluster.kill(node).await;
-        let topic = Admin::new(client.clone()).describe_topic("t").await.expect("the others know it");
+        let topic =
+            Admin::new(client.clone()).describe_topic("t").await.expect("the remaining nodes should know the topic");
         assert!(topic.partitions.iter().all(|partition| partition.leader != node), "{topic:?}");
         let at = u32::try_from(node).expect("small") * 20;
         produce(&producer, "t", at..at + 20).await;
@@ -162,7 +173,8 @@ async fn controlled_shutdown_moves_leadership() {
         let at = (u32::try_from(node).expect("small") - 1) * 10;
         produce(&producer, "t", at..at + 10).await;
         cluster.stop(node).await;
-        let topic = Admin::new(client.clone()).describe_topic("t").await.expect("the others know it");
+        let topic =
+            Admin::new(client.clone()).describe_topic("t").await.expect("the remaining nodes should know the topic");
         assert!(
             topic.partitions.iter().all(|partition| partition.leader != node && partition.leader >= 0),
             "{topic:?}"

@@ -6,7 +6,7 @@
 //! raises one must explain why. Slow requests are processed in time slices, measured by a clock that the test controls.
 
 #[path = "differential/node.rs"]
-#[expect(dead_code, reason = "what runs a node with threads is for the differential steps")]
+#[expect(dead_code, reason = "only the differential tests use the helpers that run a threaded node")]
 mod node;
 
 use config::NodeConfig;
@@ -120,12 +120,12 @@ impl Bench {
         node::format(&dir, &[]);
         let mut properties = node::properties(&dir);
         properties.set("log.durability", durability);
-        let config = NodeConfig::from_properties(&properties).expect("a sound configuration").config;
+        let config = NodeConfig::from_properties(&properties).expect("the configuration should be valid").config;
         let disk = CountingDisk::default();
         let calls = Arc::clone(&disk.calls);
         let environment = Environment { disk: Arc::new(disk), clock: Arc::new(clock), seed: 1, ..Environment::real() };
-        let mut node = SteppedNode::start(config, &environment).expect("the node starts");
-        let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
+        let mut node = SteppedNode::start(config, &environment).expect("the node should start");
+        let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
         let mut bench = Bench { node, connection, calls, _dir: dir };
         let topic = CreatableTopic {
             name: "t".into(),
@@ -150,7 +150,7 @@ impl Bench {
                     }
                     self.commit();
                 }
-                panic!("no answer after 100 commits");
+                panic!("no response after 100 commits");
             }
             other => panic!("{other:?}"),
         }
@@ -176,7 +176,7 @@ impl Bench {
 }
 
 fn frame(key: ApiKey, version: i16, request: &impl Encode) -> Vec<u8> {
-    encode_request(key, version, 7, Some("hot"), request).expect("a request")[4..].to_vec()
+    encode_request(key, version, 7, Some("hot"), request).expect("the request should encode")[4..].to_vec()
 }
 
 fn produce(acks: i16, records: usize) -> Vec<u8> {
@@ -222,12 +222,12 @@ fn list_offsets(timestamps: &[i64]) -> Vec<u8> {
 
 fn check(label: &str, cost: (f64, f64), allocations_max: f64, calls_max: f64) {
     let (allocations, calls) = cost;
-    println!("{label}: {allocations:.2} allocations, {calls:.2} calls of the disk a request");
+    println!("{label}: {allocations:.2} allocations, {calls:.2} disk calls per request");
     assert!(
         allocations <= allocations_max,
-        "{label}: {allocations} allocations a request, {allocations_max} are allowed"
+        "{label}: {allocations} allocations per request exceeds the limit of {allocations_max}"
     );
-    assert!(calls <= calls_max, "{label}: {calls} calls of the disk a request, {calls_max} are allowed");
+    assert!(calls <= calls_max, "{label}: {calls} disk calls per request exceeds the limit of {calls_max}");
 }
 
 #[tokio::test]
@@ -246,7 +246,7 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check("produce 1 KiB acks=all, fsync", idle.cost_per_request(&produce(-1, 9)), 16.1, 2.1);
     // The batch is also read back and written to the write-ahead log, which is cheaper to sync.
     let mut busy = Bench::start("hot-path-busy", "fsync");
-    check("the same, one right after the other", busy.cost_per_request(&produce(-1, 9)), 16.1, 4.1);
+    check("produce 1 KiB acks=all, fsync, back to back", busy.cost_per_request(&produce(-1, 9)), 16.1, 4.1);
 }
 
 #[tokio::test]
@@ -262,7 +262,10 @@ async fn five_pipelined_small_batches_cost_one_write() {
     let mut cx = Context::from_waker(Waker::noop());
     for reply in replies {
         if let Reply::Deferred(mut pending) = reply {
-            assert!((0..2).any(|_| pending.as_mut().poll(&mut cx).is_ready()), "it waits for nothing");
+            assert!(
+                (0..2).any(|_| pending.as_mut().poll(&mut cx).is_ready()),
+                "the response should be ready without waiting"
+            );
         }
     }
     assert_eq!(bench.calls.load(Ordering::Relaxed) - before, 1);
@@ -288,15 +291,17 @@ async fn s16_list_offsets_yields_after_each_slow_timestamp_lookup() {
         Bench::with_clock("hot-path-turns", "pagecache", StepClock { step_nanos: 2_000_000, ..StepClock::default() });
     drop(bench.process_frame(&produce(1, 9)));
     let frame = list_offsets(&[0; PARTITIONS as usize]);
-    let Reply::Deferred(mut pending) = bench.connection.send_frame(&frame) else { panic!("it is done in one turn") };
+    let Reply::Deferred(mut pending) = bench.connection.send_frame(&frame) else {
+        panic!("the request finished without yielding")
+    };
     let mut cx = Context::from_waker(Waker::noop());
     for iteration in 0..PARTITIONS {
-        assert!(pending.as_mut().poll(&mut cx).is_pending(), "it is done after turn {iteration}");
+        assert!(pending.as_mut().poll(&mut cx).is_pending(), "the request finished too early, at poll {iteration}");
     }
-    let Poll::Ready(Some(response)) = pending.as_mut().poll(&mut cx) else { panic!("it is not done after all") };
+    let Poll::Ready(Some(response)) = pending.as_mut().poll(&mut cx) else { panic!("the request did not finish") };
     assert!(!response.has_error);
     assert!(
         matches!(bench.connection.send_frame(&list_offsets(&[0, -1, -2])), Reply::Ready(_)),
-        "one look-up takes one turn"
+        "a request with one timestamp lookup should not yield"
     );
 }

@@ -5,7 +5,7 @@
 //! raises one must explain why.
 
 #[path = "differential/node.rs"]
-#[expect(dead_code, reason = "what runs a node with threads is for the differential steps")]
+#[expect(dead_code, reason = "only the differential tests use the helpers that run a threaded node")]
 mod node;
 
 use config::NodeConfig;
@@ -168,9 +168,11 @@ impl ManyPartitionsFixture {
     }
 
     fn start(&self) -> (SteppedNode, SteppedConnection) {
-        let config = NodeConfig::from_properties(&node::properties(&self.dir)).expect("a sound configuration").config;
-        let mut node = SteppedNode::start(config, &self.environment).expect("the node starts");
-        let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
+        let config = NodeConfig::from_properties(&node::properties(&self.dir))
+            .expect("the configuration should be valid")
+            .config;
+        let mut node = SteppedNode::start(config, &self.environment).expect("the node should start");
+        let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
         (node, connection)
     }
 }
@@ -194,14 +196,14 @@ fn process_frame(node: &mut SteppedNode, connection: &mut SteppedConnection, fra
                 }
                 commit(node);
             }
-            panic!("no answer after 100 commits");
+            panic!("no response after 100 commits");
         }
         other => panic!("{other:?}"),
     }
 }
 
 fn frame(key: ApiKey, version: i16, request: &impl Encode) -> Vec<u8> {
-    encode_request(key, version, 7, Some("wide"), request).expect("a request")[4..].to_vec()
+    encode_request(key, version, 7, Some("wide"), request).expect("the request should encode")[4..].to_vec()
 }
 
 fn create(name: &str, partitions: i32) -> Vec<u8> {
@@ -236,7 +238,7 @@ fn produce(name: &str, partitions: i32) -> Vec<u8> {
 
 fn check(label: &str, value: f64, max: f64) {
     println!("{label}: {value:.2}");
-    assert!(value <= max, "{label}: {value}, {max} are allowed");
+    assert!(value <= max, "{label}: {value} exceeds the limit of {max}");
 }
 
 /// `parking_lot` allocates one table for the process when threads first wait for a lock. That moment varies, so the
@@ -262,7 +264,7 @@ async fn per_partition_cost_does_not_regress() {
     let short = measure_create_stop_restart("wide");
     let long = measure_create_stop_restart(&format!("wide-{}", "x".repeat(200)));
     for (short, long) in short.into_iter().zip(long) {
-        check("bytes of a partition that 200 characters more in the log dir's path cost", long - short, 2.0);
+        check("extra bytes per partition with a log dir path 200 characters longer", long - short, 2.0);
     }
     check_open_files_are_bounded();
     check_create_and_delete_do_not_block_commits();
@@ -290,25 +292,29 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     commit(&mut node);
     assert_eq!(node.partitions().len(), PARTITIONS as usize + 1);
     let after_create = per_partition(counting_allocator::live_bytes() - before.0);
-    check("bytes of a new partition", after_create, 1_300.0);
+    check("bytes per new partition", after_create, 1_300.0);
     check("syncs for all new partitions", (calls.syncs.load(Ordering::Relaxed) - before.1) as f64, 6.0);
-    check("calls of the disk for a new partition", per_partition((calls.total() - before.2) as i64), 8.1);
-    assert!(calls.files.load(Ordering::Relaxed) <= before.3 + 1, "new partitions hold no file open");
+    check("disk calls per new partition", per_partition((calls.total() - before.2) as i64), 8.1);
+    assert!(calls.files.load(Ordering::Relaxed) <= before.3 + 1, "new partitions should not keep files open");
     drop(connection);
     let before = calls.total();
-    node.stop().expect("a clean stop");
-    check("calls of the disk for a partition at a stop", per_partition((calls.total() - before) as i64), 0.1);
+    node.stop().expect("the node should stop cleanly");
+    check("disk calls per partition at shutdown", per_partition((calls.total() - before) as i64), 0.1);
 
     let before = (calls.total(), calls.segment_bytes.load(Ordering::Relaxed));
     let empty = counting_allocator::live_bytes();
     let (node, connection) = wide.start();
     let found = per_partition(counting_allocator::live_bytes() - empty);
     // 24 of these bytes hold the tiered storage log start offset and upload progress.
-    check("bytes of a partition after a start, with the node's", found, 1_324.0);
-    check("calls of the disk for a partition at a start", per_partition((calls.total() - before.0) as i64), 7.2);
-    assert_eq!(calls.segment_bytes.load(Ordering::Relaxed), before.1, "a clean start reads no segment");
+    check("bytes per partition after startup, including the node's own memory", found, 1_324.0);
+    check("disk calls per partition at startup", per_partition((calls.total() - before.0) as i64), 7.2);
+    assert_eq!(
+        calls.segment_bytes.load(Ordering::Relaxed),
+        before.1,
+        "startup after a clean shutdown should not read segments"
+    );
     drop(connection);
-    node.stop().expect("a clean stop");
+    node.stop().expect("the node should stop cleanly");
     [after_create, found]
 }
 
@@ -319,15 +325,18 @@ fn check_open_files_are_bounded() {
     let (mut node, mut connection) = wide.start();
     process_frame(&mut node, &mut connection, &create("wide", PARTITIONS));
     let produce = produce("wide", PARTITIONS);
-    process_frame(&mut node, &mut connection, &produce).expect("an answer");
-    assert!(node.partitions().iter().all(|view| view.high_watermark.0 == 1), "all are written, and durable");
+    process_frame(&mut node, &mut connection, &produce).expect("the request should get a response");
+    assert!(
+        node.partitions().iter().all(|view| view.high_watermark.0 == 1),
+        "all records should be written and durable"
+    );
     node.run_housekeeping();
     drop(connection);
-    node.stop().expect("a clean stop");
+    node.stop().expect("the node should stop cleanly");
     let most = calls.files_max.load(Ordering::Relaxed);
-    check("files open at once", most as f64, SEGMENTS_OPEN as f64 + 16.0);
+    check("peak open files", most as f64, SEGMENTS_OPEN as f64 + 16.0);
     let (node, _connection) = wide.start();
-    assert!(node.partitions().iter().all(|view| view.log_end.0 == 1), "all are there after a start");
+    assert!(node.partitions().iter().all(|view| view.log_end.0 == 1), "all records should exist after a restart");
 }
 
 /// The committer keeps running while the publisher has yet to create or delete a topic's partitions. Deletion used to
@@ -346,17 +355,21 @@ fn check_create_and_delete_do_not_block_commits() {
             Reply::Deferred(pending) => pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready(),
             other => panic!("{other:?}"),
         };
-        assert!(!has_response(0) && !has_response(1), "both wait for a commit");
+        assert!(!has_response(0) && !has_response(1), "both requests should wait for a commit");
         while node.begin_commit(0) {
             node.sync_commit(0);
             node.finish_commit(0);
         }
-        assert!(has_response(1) && !has_response(0), "the Produce is answered before the change is published");
+        assert!(has_response(1) && !has_response(0), "Produce should complete before the metadata change is published");
         assert!(node.partitions().iter().any(|view| view.high_watermark.0 == round));
-        assert_eq!(node.partitions().len(), partitions_before, "the committer has left the partitions alone");
+        assert_eq!(node.partitions().len(), partitions_before, "the committer should not create or delete partitions");
         let syncs = wide.calls.syncs.load(Ordering::Relaxed);
         assert!(node.publish_metadata());
-        check("syncs for all partitions of a change", (wide.calls.syncs.load(Ordering::Relaxed) - syncs) as f64, 4.0);
+        check(
+            "syncs for all partitions of a metadata change",
+            (wide.calls.syncs.load(Ordering::Relaxed) - syncs) as f64,
+            4.0,
+        );
         assert_eq!(node.partitions().len(), 1 + partitions_after as usize);
     }
 }

@@ -81,7 +81,7 @@ impl DiskFileWrapper for BrokenFile {
         Err(io::Error::other("input/output error"))
     }
     fn sync_data(&self) -> io::Result<()> {
-        panic!("a file whose write failed is synced")
+        panic!("a file was synced after its write failed")
     }
 }
 
@@ -93,8 +93,13 @@ impl DiskWrapper for BreakableDisk {
         self.check(path)?;
         if !self.gated_path.is_empty() && path.to_string_lossy().contains(self.gated_path) {
             let (open, condvar) = &self.gate;
-            let waited = condvar.wait_timeout_while(open.lock().expect("the gate"), DEADLINE, |open| !*open);
-            assert!(!waited.expect("the gate").1.timed_out(), "the gate stays shut");
+            let waited =
+                condvar
+                    .wait_timeout_while(open.lock().expect("the lock should not be poisoned"), DEADLINE, |open| !*open);
+            assert!(
+                !waited.expect("the lock should not be poisoned").1.timed_out(),
+                "timed out waiting for the gate to open"
+            );
         }
         let file = self.inner.open(path, mode)?;
         let is_broken = self.fail_writes.load(Ordering::Relaxed) && path.ends_with(&self.failing_suffix);
@@ -104,7 +109,8 @@ impl DiskWrapper for BreakableDisk {
 
 impl BreakableDisk {
     fn check(&self, path: &Path) -> io::Result<()> {
-        let is_unreadable = self.unreadable_path.lock().expect("the path").as_deref() == Some(path);
+        let is_unreadable =
+            self.unreadable_path.lock().expect("the lock should not be poisoned").as_deref() == Some(path);
         if is_unreadable { Err(io::Error::other("input/output error")) } else { Ok(()) }
     }
 }
@@ -134,7 +140,7 @@ fn format(disk: &FaultyMemDisk, dirs: &[&str]) {
 fn format_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'static>, i16)]) {
     for (at, dir) in dirs.iter().enumerate() {
         let (dir, directory_id) = (Path::new(dir), directory_id(at));
-        disk.create_dir(dir).expect("a folder");
+        disk.create_dir(dir).expect("the directory should be created");
         if at == 0 {
             let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
             let voter = Voter {
@@ -148,12 +154,13 @@ fn format_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'sta
             let voters = Voters { voters: vec![voter] };
             let mut records = vec![raft_runtime::feature_level("metadata.version", 33)];
             records.extend_from_slice(more);
-            raft_runtime::write_bootstrap(disk, dir, now, &records, Some(&voters)).expect("the snapshot");
+            raft_runtime::write_bootstrap(disk, dir, now, &records, Some(&voters))
+                .expect("the bootstrap snapshot should be written");
         }
         let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
         meta.store(disk, dir).expect("meta.properties");
     }
-    disk.sync_filesystem(Path::new("/")).expect("a sync");
+    disk.sync_filesystem(Path::new("/")).expect("the sync should succeed");
 }
 
 fn config(dirs: &[&str], more: &[(&str, &str)]) -> NodeConfig {
@@ -170,7 +177,7 @@ fn config(dirs: &[&str], more: &[(&str, &str)]) -> NodeConfig {
         properties.set(name, value);
     }
     more.iter().for_each(|(name, value)| properties.set(*name, *value));
-    NodeConfig::from_properties(&properties).expect("a sound configuration").config
+    NodeConfig::from_properties(&properties).expect("the configuration should be valid").config
 }
 
 fn environment(disk: Arc<dyn Disk>, clock: &Arc<ManualClock>) -> Environment {
@@ -214,8 +221,8 @@ impl SteppedNodeFixture {
     fn start_with(disk: Arc<dyn Disk>, config: NodeConfig, seed: u64) -> SteppedNodeFixture {
         let clock = Arc::new(ManualClock::default());
         let environment = Environment { seed, ..environment(disk, &clock) };
-        let mut node = SteppedNode::start(config, &environment).expect("the node starts");
-        let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
+        let mut node = SteppedNode::start(config, &environment).expect("the node should start");
+        let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
         SteppedNodeFixture { node, connection, clock }
     }
 
@@ -236,7 +243,8 @@ impl SteppedNodeFixture {
         step: impl Fn(&mut SteppedNodeFixture),
         read: impl FnOnce(R::Response<'_>) -> T,
     ) -> T {
-        let frame = encode_request(R::KEY, version, 7, Some("test"), request).expect("a request")[4..].to_vec();
+        let frame =
+            encode_request(R::KEY, version, 7, Some("test"), request).expect("the request should encode")[4..].to_vec();
         let outgoing = match self.connection.send_frame(&frame) {
             Reply::Ready(outgoing) => outgoing,
             Reply::Deferred(mut pending) => {
@@ -244,18 +252,18 @@ impl SteppedNodeFixture {
                 let mut steps = 0;
                 loop {
                     if let Poll::Ready(response) = pending.as_mut().poll(&mut cx) {
-                        break response.expect("an answer");
+                        break response.expect("the request should get a response");
                     }
                     step(self);
                     steps += 1;
-                    assert!(steps < 100, "no answer after 100 commits");
+                    assert!(steps < 100, "no response after 100 commits");
                 }
             }
             other => panic!("{other:?}"),
         };
         let mut reader = Reader::new(&outgoing.bytes[4..]);
-        decode_response_header(&mut reader, R::KEY, version).expect("a header");
-        read(R::Response::decode(&mut reader, version).expect("a response"))
+        decode_response_header(&mut reader, R::KEY, version).expect("the response header should decode");
+        read(R::Response::decode(&mut reader, version).expect("the response should decode"))
     }
 
     fn commit(&mut self) {
@@ -290,9 +298,10 @@ impl SteppedNodeFixture {
     /// Starts creating a topic, leaving its metadata records uncommitted.
     fn start_create_topic(&mut self, topic: &str, partitions: i32) -> Reply {
         let request = creation(topic, partitions);
-        let frame = encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("a request");
+        let frame =
+            encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("the request should encode");
         let mut reply = self.connection.send_frame(&frame[4..]);
-        let Reply::Deferred(pending) = &mut reply else { panic!("answered at once") };
+        let Reply::Deferred(pending) = &mut reply else { panic!("the response should be deferred") };
         assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         reply
     }
@@ -334,8 +343,11 @@ impl SteppedNodeFixture {
         let partition = DeleteRecordsPartition { partition_index: 0, offset, ..DeleteRecordsPartition::default() };
         let topics = vec![DeleteRecordsTopic { name: name.into(), partitions: vec![partition], ..Default::default() }];
         let request = DeleteRecordsRequest { topics, timeout_ms: 60_000, ..DeleteRecordsRequest::default() };
-        let frame = encode_request(DeleteRecordsRequest::KEY, 2, 7, Some("test"), &request).expect("a request");
-        let Reply::Deferred(mut pending) = self.connection.send_frame(&frame[4..]) else { panic!("answered at once") };
+        let frame =
+            encode_request(DeleteRecordsRequest::KEY, 2, 7, Some("test"), &request).expect("the request should encode");
+        let Reply::Deferred(mut pending) = self.connection.send_frame(&frame[4..]) else {
+            panic!("the response should be deferred")
+        };
         let mut cx = Context::from_waker(Waker::noop());
         assert!(pending.as_mut().poll(&mut cx).is_pending());
         self.wait(1);
@@ -355,14 +367,15 @@ impl SteppedNodeFixture {
 async fn duplicate_directory_ids_prevent_startup() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
-    let copied = disk.read(Path::new("/d1/meta.properties")).expect("reads").expect("is there");
-    disk.replace_atomically(Path::new("/d2/meta.properties"), &copied).expect("a copy");
+    let copied = disk.read(Path::new("/d1/meta.properties")).expect("reads").expect("meta.properties should exist");
+    disk.replace_atomically(Path::new("/d2/meta.properties"), &copied).expect("the copy should be written");
     let clock = Arc::new(ManualClock::default());
     let start =
         |dirs: &[&str]| SteppedNode::start(config(dirs, &[]), &environment(Arc::new(disk.clone()), &clock)).map(drop);
-    let reason = start(&["/d1", "/d2"]).expect_err("nobody could tell them apart").to_string();
+    let reason =
+        start(&["/d1", "/d2"]).expect_err("log dirs with the same directory ID should be rejected").to_string();
     assert!(reason.contains("/d1 and /d2") && reason.contains("directory.id"), "{reason}");
-    start(&["/d1"]).expect("alone it is one");
+    start(&["/d1"]).expect("the node should start with only one of the log dirs");
 }
 
 #[tokio::test]
@@ -375,7 +388,7 @@ async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
     fixture.create("t", 12);
     let dir_of = |disk: &FaultyMemDisk, index: i32| {
         let has_partition = |dir: &&&str| disk.list(&Path::new(dir).join(format!("t-{index}"))).is_ok();
-        *dirs.iter().find(has_partition).expect("the partition's folder")
+        *dirs.iter().find(has_partition).expect("the partition's directory should exist")
     };
     let on_second: Vec<bool> = (0..12).map(|index| dir_of(&disk, index) == "/d2").collect();
     assert!(on_second.iter().filter(|second| **second).count() >= 4, "{on_second:?}");
@@ -387,19 +400,19 @@ async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
             assert_eq!(*code, expected, "partition {index}, attempt {attempt}");
         }
     }
-    assert_eq!(fixture.node.failed(), None, "one of two log dirs is left");
+    assert_eq!(fixture.node.failed(), None, "the node should keep running on the remaining log dir");
     assert!(
         fixture.node.partitions().iter().all(|view| view.is_offline == on_second[view.partition.partition.0 as usize])
     );
     fixture.wait(2_000);
     // The surviving directory has an active write-ahead log, so its acknowledged records survive a power loss.
-    assert!(disk.read(&Path::new("/d1").join(WRITE_AHEAD_FILE)).expect("a read").is_some());
+    assert!(disk.read(&Path::new("/d1").join(WRITE_AHEAD_FILE)).expect("the read should succeed").is_some());
     drop(fixture);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &dirs);
     for (index, (start, end)) in fixture.offset_ranges("t").into_iter().enumerate() {
         assert!(start == 0 && (on_second[index] || end == 2), "partition {index}: {start} to {end}");
     }
-    assert!(fixture.produce("t", 12, -1).iter().all(|code| *code == 0), "the dir is back after a start");
+    assert!(fixture.produce("t", 12, -1).iter().all(|code| *code == 0), "the log dir should be online after a restart");
 }
 
 /// Starts a node with a topic whose records are synced and checkpointed, and of which two are deleted.
@@ -431,7 +444,7 @@ async fn recreated_topic_ignores_checkpoints_of_its_predecessor() {
         drop(fixture);
         // The new log ends well below the old topic's recovery point, and starts below its log start offset.
         let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &["/d1"]);
-        assert_eq!(fixture.offset_ranges("t"), [(0, 1)], "crashed between: {crashes_between}");
+        assert_eq!(fixture.offset_ranges("t"), [(0, 1)], "crash in between: {crashes_between}");
         assert_eq!(fixture.produce("t", 1, -1), [0]);
     }
 }
@@ -441,7 +454,11 @@ async fn recreated_topic_ignores_checkpoints_of_its_predecessor() {
 async fn recreated_topic_does_not_inherit_high_watermark() {
     let checkpointed = |disk: &FaultyMemDisk| {
         let path = Path::new("/d1").join(partition_log::checkpoint_name::HIGH_WATERMARK);
-        partition_log::OffsetCheckpoint::load(disk, &path).expect("it can be read").0.into_values().collect::<Vec<_>>()
+        partition_log::OffsetCheckpoint::load(disk, &path)
+            .expect("the checkpoint should load")
+            .0
+            .into_values()
+            .collect::<Vec<_>>()
     };
     for crashes_between in [false, true] {
         let mut disk = FaultyMemDisk::new(1);
@@ -458,7 +475,7 @@ async fn recreated_topic_does_not_inherit_high_watermark() {
         }
         fixture.create("t", 1);
         drop(fixture);
-        assert_eq!(checkpointed(&disk.crash()), [], "crashed between: {crashes_between}");
+        assert_eq!(checkpointed(&disk.crash()), [], "crash in between: {crashes_between}");
     }
 }
 
@@ -468,22 +485,31 @@ async fn corrupt_topic_id_loses_no_records_and_is_not_a_stray() {
     drop(start_with_checkpoints(&disk));
     let disk = disk.crash();
     let file = Path::new("/d1/t-0/partition.metadata");
-    let intact = disk.read(file).expect("a read").expect("the file");
+    let intact = disk.read(file).expect("the read should succeed").expect("the file should exist");
     let mut damaged = intact.clone();
     damaged[24] ^= 2;
-    disk.open(file, OpenMode::Truncate).and_then(|open| open.write_all_at(&[&damaged], 0)).expect("a write");
+    disk.open(file, OpenMode::Truncate)
+        .and_then(|open| open.write_all_at(&[&damaged], 0))
+        .expect("the write should succeed");
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
     assert_eq!(fixture.offset_ranges("t"), []);
-    let names: Vec<String> = disk.list(Path::new("/d1")).expect("a list").into_iter().map(|entry| entry.name).collect();
+    let names: Vec<String> = disk
+        .list(Path::new("/d1"))
+        .expect("the directory should be listed")
+        .into_iter()
+        .map(|entry| entry.name)
+        .collect();
     assert!(!names.iter().any(|name| name.ends_with("-stray")), "{names:?}");
     // After a checkpoint and a clean shutdown, the log must still count as unrecovered and stay in the checkpoints.
     fixture.wait(2_000);
     let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
-    node.stop().expect("a clean stop");
-    assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("a read").is_none());
-    disk.open(file, OpenMode::Truncate).and_then(|open| open.write_all_at(&[&intact], 0)).expect("a write");
+    node.stop().expect("the node should stop cleanly");
+    assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("the read should succeed").is_none());
+    disk.open(file, OpenMode::Truncate)
+        .and_then(|open| open.write_all_at(&[&intact], 0))
+        .expect("the write should succeed");
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
     assert_eq!(fixture.offset_ranges("t"), [(2, 5)]);
     assert_eq!(fixture.produce("t", 1, -1), [0]);
@@ -495,7 +521,7 @@ struct CountingExecutor(Mutex<Vec<usize>>);
 
 impl ParallelRunner for CountingExecutor {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
-        self.0.lock().expect("the counts").push(count);
+        self.0.lock().expect("the lock should not be poisoned").push(count);
         // Run in reverse order. The first worker to reach a log directory does all the work in it.
         (0..count).rev().for_each(work);
     }
@@ -516,14 +542,14 @@ async fn log_loading_uses_bounded_workers_after_crash_and_clean_stop() {
         let mut environment = environment(Arc::new(disk.clone()), &clock);
         environment.workers = Arc::clone(&counted) as Arc<dyn ParallelRunner>;
         let config = config(&dirs, &[("num.recovery.threads.per.data.dir", threads)]);
-        let node = SteppedNode::start(config.clone(), &environment).expect("the node starts");
-        assert_eq!(*counted.0.lock().expect("the counts"), expected);
+        let node = SteppedNode::start(config.clone(), &environment).expect("the node should start");
+        assert_eq!(*counted.0.lock().expect("the lock should not be poisoned"), expected);
         assert!(node.partitions().iter().all(|view| view.log_end == Offset(1)));
         assert_eq!(node.partitions().len(), 9);
         if threads == "100" {
-            node.stop().expect("a clean stop");
-            let node = SteppedNode::start(config, &environment).expect("the node starts");
-            assert_eq!(*counted.0.lock().expect("the counts"), [9, 9]);
+            node.stop().expect("the node should stop cleanly");
+            let node = SteppedNode::start(config, &environment).expect("the node should start");
+            assert_eq!(*counted.0.lock().expect("the lock should not be poisoned"), [9, 9]);
             assert_eq!(node.partitions().len(), 9);
         }
     }
@@ -532,10 +558,10 @@ async fn log_loading_uses_bounded_workers_after_crash_and_clean_stop() {
 /// Sends a GET request and returns the status line and body.
 fn get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
     let mut stream = std::net::TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).expect("a request");
+    stream.set_read_timeout(Some(DEADLINE)).expect("the read timeout should be set");
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).expect("the request should encode");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("an answer");
+    stream.read_to_string(&mut response).expect("the request should get a response");
     let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head.lines().next()?.to_owned(), body.to_owned()))
 }
@@ -557,7 +583,8 @@ async fn readyz_and_metrics_report_recovery_progress() {
         config(&["/d1"], &[("thalweg.metrics.listen", &free.to_string()), ("num.recovery.threads.per.data.dir", "1")]);
     let environment =
         Environment { disk: Arc::clone(&breakable) as Arc<dyn Disk>, network: Network::Sockets, ..Environment::real() };
-    let starting = std::thread::Builder::new().spawn(move || Node::start(config, environment)).expect("a thread");
+    let starting =
+        std::thread::Builder::new().spawn(move || Node::start(config, environment)).expect("the thread should spawn");
     // There are five logs, including the metadata log.
     let waiting = "recovering 4 of 5 logs\n";
     let (mut seen, until) = (None, Instant::now() + DEADLINE);
@@ -565,19 +592,19 @@ async fn readyz_and_metrics_report_recovery_progress() {
         std::thread::yield_now();
         seen = get(free, "/readyz");
     }
-    let (status, body) = seen.expect("the listener answers");
+    let (status, body) = seen.expect("the metrics listener should respond");
     assert!(status.contains(" 503 ") && body == waiting, "{status}: {body}");
-    let (_, metrics) = get(free, "/metrics").expect("the listener answers");
+    let (_, metrics) = get(free, "/metrics").expect("the metrics listener should respond");
     assert!(metrics.contains("\nthalweg_remaining_logs_to_recover 1\n"), "{metrics}");
-    assert_eq!(get(free, "/healthz").expect("the listener answers").1, "ok\n");
-    *breakable.gate.0.lock().expect("the gate") = true;
+    assert_eq!(get(free, "/healthz").expect("the metrics listener should respond").1, "ok\n");
+    *breakable.gate.0.lock().expect("the lock should not be poisoned") = true;
     breakable.gate.1.notify_all();
-    let node = starting.join().expect("the start").expect("the node starts");
+    let node = starting.join().expect("the startup thread should not panic").expect("the node should start");
     assert_eq!(node.metrics_addr(), Some(free));
-    assert_eq!(get(free, "/readyz").expect("the listener answers").1, "ready\n");
-    let (_, metrics) = get(free, "/metrics").expect("the listener answers");
+    assert_eq!(get(free, "/readyz").expect("the metrics listener should respond").1, "ready\n");
+    let (_, metrics) = get(free, "/metrics").expect("the metrics listener should respond");
     assert!(metrics.contains("\nthalweg_remaining_logs_to_recover 0\n"), "{metrics}");
     assert!(metrics.contains("\nthalweg_remaining_segments_to_recover 0\n"), "{metrics}");
-    node.shutdown().expect("a clean stop");
-    assert!(get(free, "/readyz").is_none(), "nobody listens any more");
+    node.shutdown().expect("the node should stop cleanly");
+    assert!(get(free, "/readyz").is_none(), "the listener should be closed");
 }

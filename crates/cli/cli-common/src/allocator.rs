@@ -3,7 +3,7 @@
 //! The allocator caches freed pages and returns them to the OS only while it is serving other allocations, which an
 //! idle node does not make.
 
-#![expect(unsafe_code, reason = "functions of the allocator, which no safe crate offers")]
+#![expect(unsafe_code, reason = "no safe crate wraps these allocator functions")]
 
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
@@ -43,12 +43,12 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: as above.
+        // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        // SAFETY: as above.
+        // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.realloc(block, layout, bytes) }
     }
 }
@@ -80,7 +80,7 @@ mod tests {
             let blocks = [(); 4].map(|()| unsafe { ALLOCATOR.alloc(layout) });
             for block in blocks {
                 assert!(!block.is_null() && block.addr() % alignment == 0, "{layout:?}: {block:?}");
-                // SAFETY: it was allocated with this layout.
+                // SAFETY: the block was allocated with this layout.
                 unsafe { ALLOCATOR.dealloc(block, layout) };
             }
         }

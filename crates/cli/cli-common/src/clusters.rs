@@ -40,12 +40,12 @@ impl NamedClusters {
         let names: Vec<&str> =
             self.bootstrap_by_name.iter().map(|(name, _)| name).filter(|name| !name.ends_with(SETTINGS)).collect();
         let known = match names.is_empty() {
-            true => "names none yet".to_owned(),
+            true => "names no clusters yet".to_owned(),
             false => format!("names {}", names.join(", ")),
         };
         let path = self.path.display();
         Err(Failure::msg(format!(
-            "there is no cluster `{name}`: {path} {known}; to add it, write a line {name}=HOST:PORT,HOST:PORT"
+            "unknown cluster `{name}`: {path} {known}; to define it, add the line {name}=HOST:PORT,HOST:PORT"
         )))
     }
 
@@ -71,13 +71,15 @@ mod tests {
         let clusters_from =
             |text: &str| NamedClusters { path: "/c".into(), bootstrap_by_name: Properties::parse(text) };
         let clusters = clusters_from("# mine\nprod = a:1,b:1\ntest=c:1\n");
-        assert_eq!(clusters.find("prod").expect("is there"), "a:1,b:1");
-        let Err(Failure::Message(reason)) = clusters.find("prd") else { panic!("there is none") };
+        assert_eq!(clusters.find("prod").expect("the cluster should be found"), "a:1,b:1");
+        let Err(Failure::Message(reason)) = clusters.find("prd") else {
+            panic!("an unknown cluster should be an error")
+        };
         assert!(reason.contains("names prod, test") && reason.contains("prd=HOST:PORT"), "{reason}");
         let secured = clusters_from("a.b=c:1\na.b.command-config=b.properties\ndefault.command-config=/d");
         assert_eq!(secured.settings(Some("a.b")), Some("/b.properties".into()));
         assert_eq!((secured.settings(None), secured.settings(Some("c"))), (Some("/d".into()), None));
-        let Err(Failure::Message(reason)) = secured.find("c") else { panic!("there is none") };
+        let Err(Failure::Message(reason)) = secured.find("c") else { panic!("an unknown cluster should be an error") };
         assert!(reason.contains("names a.b;"), "{reason}");
         assert_eq!((clusters.default(), clusters_from("default=d:1").default()), (None, Some("d:1".to_owned())));
     }

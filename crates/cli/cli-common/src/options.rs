@@ -118,7 +118,7 @@ impl Connection {
     pub fn security(&self) -> Result<Option<Arc<ClientSecurity>>, Failure> {
         let settings = self.settings()?;
         let security = ClientSecurity::read(&|name| settings.get(name).map(str::to_owned));
-        security.map_err(|reason| Failure::msg(format!("the client's configuration: {reason}")))
+        security.map_err(|reason| Failure::msg(format!("invalid client configuration: {reason}")))
     }
 
     /// Returns how a standalone service reaches this cluster. If the cluster uses SASL, users log in with their own

@@ -18,7 +18,7 @@ pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, F
     // Without the box, the runtime would be compiled again for each future.
     fn run<T>(job: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>>) -> Result<T, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|error| Failure::msg(format!("cannot start: {error}")))?.block_on(job)
+        runtime.map_err(|error| Failure::msg(format!("failed to start the async runtime: {error}")))?.block_on(job)
     }
     run(Box::pin(job))
 }

@@ -47,17 +47,24 @@ mod tests {
     #[test]
     fn quoted_word_round_trips_through_the_shell() {
         for word in ["", "plain-1.0/x", "two words", "it's", "$HOME `x` \\ \" * ~", "\u{e9}"] {
-            let output =
-                Command::new("sh").arg("-c").arg(format!("printf %s {}", shell_quote(word))).output().expect("a shell");
+            let output = Command::new("sh")
+                .arg("-c")
+                .arg(format!("printf %s {}", shell_quote(word)))
+                .output()
+                .expect("the shell should run");
             assert_eq!(String::from_utf8(output.stdout).expect("text"), word);
         }
     }
 
     #[test]
     fn executable_is_found_on_the_path() {
-        let current_exe = std::env::current_exe().expect("a path");
-        let (dir, name) = (current_exe.parent().expect("a folder"), current_exe.file_name().expect("a name"));
-        let dirs = std::env::join_paths(["/no/such/folder".as_ref(), dir]).expect("a path");
+        let current_exe = std::env::current_exe().expect("the executable's path should be known");
+        let (dir, name) = (
+            current_exe.parent().expect("the path should have a parent directory"),
+            current_exe.file_name().expect("the path should have a file name"),
+        );
+        let dirs =
+            std::env::join_paths(["/no/such/folder".as_ref(), dir]).expect("the executable's path should be known");
         assert_eq!(find_in_dirs(&dirs, &name.to_string_lossy()), Some(current_exe.clone()));
         assert_eq!(find_in_dirs(&dirs, "no such program"), None);
         assert!(current_exe_command().ends_with(&*shell_quote(&name.to_string_lossy())), "{}", current_exe_command());

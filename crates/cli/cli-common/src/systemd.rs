@@ -40,14 +40,15 @@ mod tests {
         let dir = test_util::TempDir::new("notify");
         let path = dir.join("socket");
         let name = format!("thalweg-test-{}", std::process::id());
-        let abstract_name = SocketAddr::from_abstract_name(&name).expect("a name");
+        let abstract_name = SocketAddr::from_abstract_name(&name).expect("the abstract socket name should be valid");
         for (listener, socket) in [
             (UnixDatagram::bind(&path), path.into_os_string()),
             (UnixDatagram::bind_addr(&abstract_name), OsString::from(format!("@{name}"))),
         ] {
-            send(&socket, READY).expect("it listens");
+            send(&socket, READY).expect("the notification should be sent");
             let mut received = [0; 64];
-            let len = listener.expect("a socket").recv(&mut received).expect("a message");
+            let len =
+                listener.expect("the socket should be bound").recv(&mut received).expect("a message should arrive");
             assert_eq!(&received[..len], b"READY=1");
         }
     }

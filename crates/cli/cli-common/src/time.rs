@@ -6,7 +6,7 @@ use jiff::{Span, SpanRelativeTo, Timestamp};
 use std::time::SystemTime;
 
 /// Returns the current time in milliseconds since the Unix epoch.
-#[expect(clippy::disallowed_methods, reason = "records and snapshots carry the time at which they are made")]
+#[expect(clippy::disallowed_methods, reason = "records and snapshots need real wall-clock timestamps")]
 pub fn now_millis() -> i64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))

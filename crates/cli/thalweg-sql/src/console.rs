@@ -74,12 +74,12 @@ async fn execute_statement(catalog: Catalog, client: Client, statement: &str) ->
         StatementOutcome::Queries => {
             let queries = read_stored_queries(&client).await?.into_iter();
             let row = |query: sql_server::StoredQuery| {
-                let state = if query.is_paused { "paused" } else { "at work" };
+                let state = if query.is_paused { "paused" } else { "running" };
                 vec![query.id, state.to_owned(), query.topic, query.application, query.statement]
             };
             table(&["Query", "State", "Writes", "Group", "Statement"], queries.map(row).collect())
         }
-        StatementOutcome::Done(text) if text.is_empty() => Err(message_error("there is nothing to answer")),
+        StatementOutcome::Done(text) if text.is_empty() => Err(message_error("the statement returned no result")),
         StatementOutcome::Done(text) => table(&["Answer"], vec![vec![text]]),
         StatementOutcome::Declared(_)
         | StatementOutcome::ExplainQuery(_)

@@ -170,7 +170,7 @@ impl Shell {
             StatementOutcome::ControlQuery { action, query } => {
                 let none = || Failure::msg("no query is running; SHOW QUERIES lists the queries of this process");
                 let steered = self.queries.as_mut().ok_or_else(none)?.control(action, query.as_deref()).await?;
-                output::print_empty_notice(format, &format!("told {}", steered.join(", ")));
+                output::print_empty_notice(format, &format!("applied to {}", steered.join(", ")));
                 Ok(())
             }
             StatementOutcome::ExplainQuery(id) => {

@@ -21,7 +21,7 @@ use tokio::time::{Duration, Instant};
 const TOPICS: [&str; 3] = ["ride-requests", "driver-locations", "prices"];
 const PARTITIONS: i32 = 4;
 const DRIVER_COUNT: usize = 2_000;
-/// Number of events produced per `PRODUCE_INTERVAL` interval.
+/// Number of events produced per `PRODUCE_INTERVAL`.
 const EVENTS: usize = 10;
 const PRODUCE_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of events produced with `--once`. Their timestamps fall within one minute, so the final counts include every
@@ -142,7 +142,7 @@ async fn check_once(client: &Client) -> Result<(), Failure> {
         print_line(row)?;
     }
     let (rides, millis) = (format_thousands(rides.unsigned_abs()), started.elapsed().as_millis());
-    print_line(format_args!("\n{rides} rides, each counted once, {millis} ms after the last one"))
+    print_line(format_args!("\n{rides} rides, each counted exactly once, {millis} ms after the last one was sent"))
 }
 
 /// Shows the prices as they change.

@@ -10,7 +10,7 @@ pub(crate) fn brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<(),
     let known: Vec<i32> = cluster.brokers.iter().map(|(node, _)| node.id).collect();
     let Some(unknown) = named.iter().find(|broker| !known.contains(broker)) else { return Ok(()) };
     let known = known.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-    Err(Failure::msg(format!("there is no broker {unknown}: the cluster has {known}")))
+    Err(Failure::msg(format!("broker {unknown} does not exist; the cluster has brokers {known}")))
 }
 
 /// A topic name or pattern. An argument is a pattern if it contains a character that is illegal in topic names.
@@ -68,7 +68,7 @@ pub(crate) async fn topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Fa
 pub(crate) fn explain_unknown_topic(name: &str, error: client::Error) -> Failure {
     match error.code() {
         Some(ErrorCode::UnknownTopicOrPartition) => {
-            Failure::msg(format!("there is no topic {name}; run `thalweg topic list` to see existing topics"))
+            Failure::msg(format!("topic {name} does not exist; run `thalweg topic list` to see existing topics"))
         }
         _ => error.into(),
     }
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn argument_is_a_pattern_if_not_a_legal_topic_name() {
-        let matches = |word: &str, name: &str| filter(&[word.to_owned()]).expect("is valid")(name);
+        let matches = |word: &str, name: &str| filter(&[word.to_owned()]).expect("the pattern should be valid")(name);
         assert!(matches("rides.eu", "rides.eu") && !matches("rides.eu", "rides-eu"));
         assert!(matches("rides.*", "rides.eu") && matches("a|b", "b") && !matches("a|b", "ab"));
         assert!(!matches("ides.*", "rides") && matches("^rid", "rides") && !matches("^ides", "rides"));

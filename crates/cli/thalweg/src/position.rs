@@ -5,8 +5,9 @@ use cli_common::time::{now_millis, parse_duration_millis, parse_millis};
 use client::{Client, Isolation, Start};
 
 /// The accepted formats, for help and error messages.
-pub(crate) const POSITION_FORMATS: &str = "earliest, latest, an offset, -N for the last N of each partition, a duration back such as \
-                                1h, or a time such as 2026-11-24T10:00Z or @1795514400000";
+pub(crate) const POSITION_FORMATS: &str = "earliest, latest, an offset, -N for the last N of each partition, a \
+    duration ago such as 1h, or a time such as 2026-11-24T10:00Z or \
+    @1795514400000";
 
 /// A position that applies to every partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,10 +62,10 @@ impl Position {
             Position::BeforeEnd(count) => (Start::Offset((end - count).max(start)), None),
             Position::MillisAgo(millis) => (millis_ago(millis), None),
             Position::At(Start::Offset(offset)) if offset < start => {
-                (Start::Offset(start), Some(format!("begins at {start}, after {offset}")))
+                (Start::Offset(start), Some(format!("starts at offset {start}, after the requested offset {offset}")))
             }
             Position::At(Start::Offset(offset)) if offset > end => {
-                (Start::Offset(end), Some(format!("ends at {end}, before {offset}")))
+                (Start::Offset(end), Some(format!("ends at offset {end}, before the requested offset {offset}")))
             }
             Position::At(from) => (from, None),
         }
@@ -116,7 +117,7 @@ mod tests {
         let at = |offset| Position::At(Start::Offset(offset)).resolve_in_range(3, 7);
         assert_eq!(at(2), (Start::Offset(3), Some("begins at 3, after 2".to_owned())));
         assert_eq!(at(3), (Start::Offset(3), None));
-        assert_eq!(at(7), (Start::Offset(7), None), "the next record's");
+        assert_eq!(at(7), (Start::Offset(7), None), "the end offset should be in range");
         assert_eq!(at(99), (Start::Offset(7), Some("ends at 7, before 99".to_owned())));
         assert_eq!(Position::BeforeEnd(9).resolve_in_range(3, 7), (Start::Offset(3), None));
     }

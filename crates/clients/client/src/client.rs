@@ -1,7 +1,7 @@
 //! Cluster client: manages broker connections, metadata and retries.
 //!
-//! A lane is a separate connection pool with one connection per broker. Brokers respond to a connection's requests in
-//! order, so a long-polling fetch must not share a connection with other requests.
+//! A client has several connection pools, each with one connection per broker. Brokers respond to a connection's
+//! requests in order, so a long-polling fetch must not share a connection with other requests.
 
 pub(crate) mod idle_waits;
 pub(crate) mod members;
@@ -273,7 +273,10 @@ impl Client {
         let metadata = self.metadata();
         if !metadata.brokers.contains_key(&node) {
             let known: Vec<String> = metadata.brokers.keys().map(i32::to_string).collect();
-            return Err(Error::Invalid(format!("there is no broker {node}: the cluster has {}", known.join(", "))));
+            return Err(Error::Invalid(format!(
+                "broker {node} does not exist; the cluster has brokers {}",
+                known.join(", ")
+            )));
         }
         self.channel(PoolId::SHARED, node).await
     }
@@ -369,7 +372,9 @@ impl Client {
         let channel = self.any_channel().await?;
         if channel.broker_versions(ApiKey::Metadata).is_none() && channel.broker_versions(ApiKey::Vote).is_some() {
             let address = channel.address();
-            return Err(Error::Invalid(format!("{address} is a listener for controllers: name a broker instead")));
+            return Err(Error::Invalid(format!(
+                "{address} is a controller listener: specify a broker address instead"
+            )));
         }
         // Version 4 is the first that can disable topic auto-creation. Every broker since 0.11 supports it.
         let version = channel.negotiate::<MetadataRequest<'_>>(4..=i16::MAX)?;
@@ -539,8 +544,9 @@ impl Client {
 fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
     let found = topic.partitions.iter().find(|known| known.partition == partition);
     let (name, count) = (&topic.name, topic.partitions.len());
-    let found = found
-        .ok_or_else(|| Error::Invalid(format!("topic {name} has {count} partitions, no partition {partition}")))?;
+    let found = found.ok_or_else(|| {
+        Error::Invalid(format!("topic {name} has {count} partitions; partition {partition} does not exist"))
+    })?;
     match found.leader {
         0.. => Ok(found.leader),
         _ => Err(Error::broker(format!("{name}-{partition}"), types::ErrorCode::LeaderNotAvailable.code(), None)),

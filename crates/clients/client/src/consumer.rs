@@ -290,7 +290,8 @@ impl Consumer {
                 Some(fetched) = self.in_flight.join_next(), if !self.in_flight.is_empty() => fetched,
                 () = tokio::time::sleep_until(wake) => continue,
             };
-            let fetched = fetched.map_err(|error| Error::Invalid(format!("a fetch broke an invariant: {error}")))?;
+            let fetched =
+                fetched.map_err(|error| Error::Invalid(format!("internal error in a fetch task: {error}")))?;
             Box::pin(self.handle_response(fetched)).await?;
         }
     }

@@ -41,7 +41,7 @@ pub enum Error {
         last_error: String,
     },
     /// Fetched records are corrupt.
-    #[error("{topic}-{partition} has a damaged batch at offset {offset}: {reason}")]
+    #[error("{topic}-{partition} has a corrupt batch at offset {offset}: {reason}")]
     Corrupt {
         /// The topic.
         topic: String,
@@ -60,8 +60,8 @@ pub enum Error {
 /// A broker's advertised address that is unreachable from this client.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "{metadata_source} answers and says that broker {broker} is at {address}, which cannot be reached from here ({reason}): set advertised.listeners of \
-     that broker to an address that its clients can reach"
+    "broker {broker} advertises {address} (according to {metadata_source}), which is unreachable from here \
+     ({reason}): set advertised.listeners on that broker to an address that its clients can reach"
 )]
 pub struct AdvertisedUnreachable {
     /// The broker's id.

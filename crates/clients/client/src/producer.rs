@@ -253,7 +253,7 @@ impl Producer {
                 let count = described.partitions.len();
                 let exists = |partition| usize::try_from(partition).is_ok_and(|index| index < count);
                 if let Some(partition) = record.partition.filter(|partition| !exists(*partition)) {
-                    let reason = format!("topic {topic} has {count} partitions, no partition {partition}");
+                    let reason = format!("topic {topic} has {count} partitions; partition {partition} does not exist");
                     return Err(Error::Invalid(reason));
                 }
                 self.shared.accumulator.lock().set_partitions(topic, count)?;
@@ -351,7 +351,7 @@ impl Producer {
 
     fn transactions(&self) -> Result<&Transactions, Error> {
         let transactions = self.shared.transactions.as_deref();
-        transactions.ok_or_else(|| Error::Invalid("the producer has no transactional id".to_owned()))
+        transactions.ok_or_else(|| Error::Invalid("the producer has no transactional ID".to_owned()))
     }
 
     /// Returns the number of records acknowledged so far.
@@ -384,10 +384,10 @@ async fn init_producer_id(client: &Client) -> Result<Option<(ProducerId, Produce
         if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             return Ok(None);
         }
-        Error::check("cannot get a producer id", response.error_code, None)?;
+        Error::check("cannot get a producer ID", response.error_code, None)?;
         Ok(Some((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch))))
     };
-    client.with_retries("cannot get a producer id", attempt).await
+    client.with_retries("cannot get a producer ID", attempt).await
 }
 
 #[cfg(test)]

@@ -509,7 +509,7 @@ fn next(epoch: i32) -> i32 {
 }
 
 fn flatten_join_result(fetched: Result<Fetched, tokio::task::JoinError>) -> Result<Fetched, Error> {
-    fetched.map_err(|error| Error::Invalid(format!("a fetch broke an invariant: {error}")))
+    fetched.map_err(|error| Error::Invalid(format!("a fetch task failed: {error}")))
 }
 
 async fn fetch(
@@ -554,7 +554,10 @@ mod tests {
                     topics: vec![TOPIC.into()],
                     ..ShareConsumerOptions::default()
                 };
-                assert!(ShareConsumer::new(client, options).poll().await.is_err(), "the last answer refuses");
+                assert!(
+                    ShareConsumer::new(client, options).poll().await.is_err(),
+                    "the last heartbeat response should be an error"
+                );
                 let all = "all of itself";
                 assert_eq!(broker.state.borrow().coordinator_requests, [all, "nothing new", "nothing new", all]);
             },

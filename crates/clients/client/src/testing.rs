@@ -92,7 +92,8 @@ pub(crate) const TOPIC: &str = "t";
 impl Broker {
     fn metadata(&self) -> MetadataResponse<'static> {
         let state = self.state.borrow();
-        let address = state.advertised_address.unwrap_or_else(|| self.address.borrow().expect("it listens"));
+        let address =
+            state.advertised_address.unwrap_or_else(|| self.address.borrow().expect("the broker should be listening"));
         let partition = |(index, partition): (usize, &Partition)| MetadataResponsePartition {
             partition_index: index as i32,
             leader_id: if partition.is_leaderless { -1 } else { 1 + partition.leader_changes % 2 },
@@ -261,7 +262,7 @@ impl Broker {
 impl Partition {
     /// Appends a batch and assigns it the next offset, as a leader does.
     pub(crate) fn push(&mut self, batch: &[u8]) {
-        let header = BatchHeader::parse(batch).expect("a batch");
+        let header = BatchHeader::parse(batch).expect("the batch header should parse");
         let mut bytes = batch.to_vec();
         bytes[..8].copy_from_slice(&self.end.to_be_bytes());
         self.end += i64::from(header.last_offset_delta) + 1;
@@ -273,7 +274,7 @@ impl Partition {
     fn read_from(&self, offset: i64, bytes_max: usize) -> Vec<u8> {
         let mut position = 0;
         for batch in Batches::new(&self.log) {
-            let header = batch.expect("a batch").header;
+            let header = batch.expect("the batch header should parse").header;
             if header.last_offset().0 >= offset {
                 let len = bytes_max.max(header.size).min(self.log.len() - position);
                 return self.log[position..position + len].to_vec();
@@ -288,8 +289,9 @@ impl Partition {
         let mut values = Vec::new();
         let mut scratch = Vec::new();
         for batch in Batches::new(&self.log) {
-            for record in batch.expect("a batch").records(&mut scratch, 1 << 20).expect("records") {
-                let value = record.expect("a record").value.unwrap_or_default();
+            for record in batch.expect("the batch header should parse").records(&mut scratch, 1 << 20).expect("records")
+            {
+                let value = record.expect("the record should decode").value.unwrap_or_default();
                 values.push(String::from_utf8(value.to_vec()).expect("text"));
             }
         }
@@ -307,8 +309,12 @@ impl Service for BrokerService {
 
     fn call(&self, _: &mut ConnContext<()>, bytes: &[u8]) -> Reply {
         let mut reader = Reader::new(bytes);
-        let header = frame::decode_request_header(&mut reader).expect("a header");
-        let (key, version, id) = (ApiKey::from_code(header.key).expect("a key"), header.version, header.correlation_id);
+        let header = frame::decode_request_header(&mut reader).expect("the request header should decode");
+        let (key, version, id) = (
+            ApiKey::from_code(header.key).expect("the API key should be known"),
+            header.version,
+            header.correlation_id,
+        );
         self.0.state.borrow_mut().versions_seen.insert(header.key, version);
         if key == ApiKey::ApiVersions
             && self.0.state.borrow().max_versions.get(&18).is_some_and(|newest| version > *newest)
@@ -320,12 +326,12 @@ impl Service for BrokerService {
             ApiKey::ApiVersions => Reply::Ready(encode(key, version, id, &self.0.versions())),
             ApiKey::Metadata => Reply::Ready(encode(key, version, id, &self.0.metadata())),
             ApiKey::ListOffsets => {
-                let request = ListOffsetsRequest::decode(&mut reader, version).expect("a request");
+                let request = ListOffsetsRequest::decode(&mut reader, version).expect("the request should decode");
                 Reply::Ready(encode(key, version, id, &self.0.list_offsets(&request)))
             }
             ApiKey::DescribeProducers => Reply::Ready(encode(key, version, id, &self.0.producers())),
             ApiKey::Produce => {
-                let request = ProduceRequest::decode(&mut reader, version).expect("a request");
+                let request = ProduceRequest::decode(&mut reader, version).expect("the request should decode");
                 let no_response = self.0.state.borrow().faults.front() == Some(&ProduceFault::NoResponse);
                 match self.0.produce(&request) {
                     Ok(_) if no_response => Reply::Deferred(Box::pin(std::future::pending())),
@@ -339,15 +345,16 @@ impl Service for BrokerService {
                 state.fetch_count += 1;
                 if state.fetches_to_drop > 0 {
                     state.fetches_to_drop -= 1;
-                    return Reply::Close("told to".to_owned());
+                    return Reply::Close("injected fault".to_owned());
                 }
                 drop(state);
-                let request = FetchRequest::decode(&mut reader, version).expect("a request").into_owned();
+                let request =
+                    FetchRequest::decode(&mut reader, version).expect("the request should decode").into_owned();
                 respond_to_fetch(&self.0, request, version, id)
             }
             other => {
                 let resp = self.0.handle_coordinator_request(other, version, id, &mut reader);
-                resp.unwrap_or_else(|| Reply::Close(format!("{} is not served", other.name())))
+                resp.unwrap_or_else(|| Reply::Close(format!("{} is not supported", other.name())))
             }
         }
     }
@@ -385,7 +392,8 @@ pub(crate) async fn with_broker(
     let broker = Rc::new(Broker { state: RefCell::new(state), address: RefCell::new(None) });
     let run = async {
         let options = ListenerOptions::new("TEST", ConnectionQuotas::new(QuotaLimits::default()));
-        let listener = Listener::bind("127.0.0.1:0".parse().expect("an address"), options).expect("loopback");
+        let listener =
+            Listener::bind("127.0.0.1:0".parse().expect("the address should parse"), options).expect("loopback");
         let address = listener.local_addr().expect("bound");
         *broker.address.borrow_mut() = Some(address);
         let (_trigger, shutdown) = network::ShutdownTrigger::new();

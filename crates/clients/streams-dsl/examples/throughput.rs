@@ -26,15 +26,16 @@ fn build_topology(builder: &StreamsBuilder, operation: &str) {
             let table = builder.table::<String, Vec<u8>>("table");
             events.join_table(&table, |event, row| [&event[..50], &row[..50]].concat()).to("out");
         }
-        other => panic!("{other} is none of pass, count, window and join"),
+        other => panic!("unknown operation {other}: expected pass, count, window or join"),
     }
 }
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [operation, records] = &arguments[..] else { panic!("usage: throughput OPERATION RECORDS") };
-    let records: u64 = records.parse().expect("RECORDS is a number");
-    let topology = Topology::build("app", |builder| build_topology(builder, operation)).expect("a sound topology");
+    let records: u64 = records.parse().expect("RECORDS should be a number");
+    let topology =
+        Topology::build("app", |builder| build_topology(builder, operation)).expect("the topology should be valid");
     let topic = |name: &str| topology.topics().iter().position(|topic| **topic == *name);
     let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
     let globals = GlobalStores::new(&topology, open);
@@ -44,12 +45,12 @@ fn main() {
     let mut feed = |topic: usize, number: u64| {
         // A factor coprime to the key count visits all keys in scrambled order.
         let key = format!("key-{:06}", number * 77_773 % KEYS);
-        let timestamp = Timestamp(i64::try_from(number / 100).expect("a small number"));
+        let timestamp = Timestamp(i64::try_from(number / 100).expect("the timestamp should fit in an i64"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(&value[..]), Headers::NONE);
         let incoming = InputRecord { offset: Offset::ZERO, timestamp, key, value, headers };
-        task.process(&globals, topic, incoming, timestamp).expect("records that can be read");
+        task.process(&globals, topic, incoming, timestamp).expect("the record should decode");
         if number % 10_000 == 9_999 {
-            task.flush(&globals, timestamp).expect("rows that can be read");
+            task.flush(&globals, timestamp).expect("the stored rows should decode");
             written += task.output().records().len();
             task.output().clear();
             task.commit(|_| Offset::ZERO);
@@ -58,7 +59,7 @@ fn main() {
     if let Some(table) = topic("table") {
         (0..KEYS).for_each(|number| feed(table, number));
     }
-    let events = topic("events").expect("it is read");
+    let events = topic("events").expect("the topology should read the topic");
     (0..records).for_each(|number| feed(events, number));
-    println!("{records} records in, {written} out, changelogs among them");
+    println!("{records} records in, {written} out (including changelog records)");
 }

@@ -65,11 +65,11 @@ impl BufferedChange {
 }
 
 fn truncated_error() -> DeserializationError {
-    DeserializationError("a record that was held back is shorter than it says".to_owned())
+    DeserializationError("a buffered record is truncated".to_owned())
 }
 
 fn encode_length(length: usize) -> [u8; 4] {
-    i32::try_from(length).expect("a value is smaller than 2 GiB").to_be_bytes()
+    i32::try_from(length).expect("a value should be smaller than 2 GiB").to_be_bytes()
 }
 
 fn write_nullable_bytes(bytes: &mut Vec<u8>, value: Option<&[u8]>) {

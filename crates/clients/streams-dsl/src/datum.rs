@@ -58,7 +58,7 @@ macro_rules! number {
 
             fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
                 let want = size_of::<$number>();
-                let wrong = |_| DeserializationError(format!("{} has {want} bytes, not {}", stringify!($number), bytes.len()));
+                let wrong = |_| DeserializationError(format!("{} requires {want} bytes, got {}", stringify!($number), bytes.len()));
                 Ok(<$number>::from_be_bytes(bytes.try_into().map_err(wrong)?))
             }
         }
@@ -67,7 +67,7 @@ macro_rules! number {
 
 number!(i16 i32 i64 f32 f64);
 
-/// A [`Datum`] that may be null in Kafka: `TOPIC_T` is never null, and `Option<TOPIC_T>` is null when it is `None`.
+/// A [`Datum`] that may be null in Kafka: `T` is never null, and `Option<T>` is null when it is `None`.
 pub trait Value: Send + Sync + 'static {
     /// The non-null type.
     type NonNull: Datum;

@@ -67,7 +67,7 @@ impl TestDriver {
     /// Panics if `partitions` is not positive.
     #[must_use]
     pub fn with_partitions(topology: &Arc<Topology>, partitions: i32) -> TestDriver {
-        assert!(partitions > 0, "a topic has at least one partition, not {partitions}");
+        assert!(partitions > 0, "a topic needs at least one partition, got {partitions}");
         let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
         let global_stores = GlobalStores::new(topology, open);
         let (mut tasks, mut subtopology_by_topic) = (BTreeMap::new(), BTreeMap::new());
@@ -91,7 +91,7 @@ impl TestDriver {
             abort_first_attempt: false,
             cache_enabled: false,
         };
-        driver.advance_wall_clock(Duration::ZERO).expect("nothing is due before the clock moves");
+        driver.advance_wall_clock(Duration::ZERO).expect("no punctuation should be due before the clock advances");
         driver
     }
 
@@ -255,7 +255,7 @@ impl TestDriver {
     fn process_pending(&mut self) -> Result<(), TaskError> {
         while let Some(((topic, partition), timestamp, (offset, record))) = self.pending_records.take_next() {
             let id = (self.subtopology_by_topic[&topic], partition);
-            let task = self.tasks.get_mut(&id).expect("there is a task for each partition");
+            let task = self.tasks.get_mut(&id).expect("each partition should have a task");
             let (key, value, headers) = (record.key.as_deref(), record.value.as_deref(), &record.headers);
             let incoming = InputRecord { offset, timestamp, key, value, headers };
             if self.abort_first_attempt {

@@ -7,16 +7,16 @@ use crate::datum::DeserializationError;
 pub enum TaskError {
     /// The record cannot be decoded as the types that the topology expects. No state was changed, and the record may be
     /// skipped.
-    #[error("a record cannot be read: {0}")]
+    #[error("cannot decode a record: {0}")]
     Record(DeserializationError),
     /// A stored row cannot be decoded. The type's encoding has changed since it was written, or the store is corrupt.
-    #[error("a stored row cannot be read: {0}; if its type changed, reset the application or rename the store")]
+    #[error("cannot decode a stored row: {0}; if its type changed, reset the application or rename the store")]
     Row(DeserializationError),
     /// Something needed to decode the record, such as its schema, is temporarily unavailable. No state was changed, and
     /// the record must not be skipped.
     #[error("a record is temporarily unreadable: {0}")]
     Unavailable(String),
     /// A result cannot be written. No state was changed.
-    #[error("a result cannot be written: {0}")]
+    #[error("cannot write a result: {0}")]
     Result(String),
 }

@@ -18,7 +18,7 @@
 //! }
 //!
 //! let mut driver = TestDriver::new(&Topology::build("word-count", word_count)?);
-//! driver.pipe::<Option<String>, String>("lines", None, "To be or not to be", 0);
+//! driver.pipe_input::<Option<String>, String>("lines", None, "To be or not to be", 0);
 //! let words = driver.read::<String, i64>("words");
 //! assert_eq!(words.last(), Some(&("be".to_owned(), 2)));
 //! # Ok::<(), thalweg_streams_dsl::Invalid>(())

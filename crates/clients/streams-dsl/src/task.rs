@@ -151,7 +151,8 @@ impl Task {
         now: Timestamp,
     ) -> Result<(), TaskError> {
         if !(Timestamp(0)..=TIMESTAMP_MAX).contains(&incoming.timestamp) {
-            let reason = format!("its timestamp is {}, and has to be a time since 1970", incoming.timestamp.0);
+            let reason =
+                format!("invalid timestamp {}: expected milliseconds since the Unix epoch", incoming.timestamp.0);
             return Err(TaskError::Record(DeserializationError(reason)));
         }
         let source_index = self.topology.source_index(topic);

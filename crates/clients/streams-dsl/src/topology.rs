@@ -239,7 +239,7 @@ fn resolve_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, T
         let found =
             sources.clone().find(|&topic| !graph.topics[topic].internal && names.contains(&graph.topics[topic].name));
         let unread =
-            || Invalid(format!("{name} has a timestamp extractor, and no stream or table reads it; check the name"));
+            || Invalid(format!("{name} has a timestamp extractor, but no stream or table reads it; check the name"));
         Ok((found.ok_or_else(unread)?, extractor.clone()))
     };
     graph.extractors.iter().map(index).collect()
@@ -248,7 +248,7 @@ fn resolve_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, T
 fn check_stores(graph: &Graph) -> Result<(), Invalid> {
     let mut names = BTreeSet::new();
     match graph.stores.iter().find(|store| !names.insert(&store.name)) {
-        Some(twice) => Err(Invalid(format!("two stores are named {}; give one of them another name", twice.name))),
+        Some(twice) => Err(Invalid(format!("two stores are named {}; rename one of them", twice.name))),
         None => Ok(()),
     }
 }

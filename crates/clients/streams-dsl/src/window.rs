@@ -224,7 +224,7 @@ pub(crate) fn split_windowed_key<const N: usize>(bytes: &[u8]) -> Result<(&[u8],
     let (key, times) = bytes.split_at_checked(bytes.len().checked_sub(N * 8).ok_or_else(short)?).ok_or_else(short)?;
     let mut numbers = [0; N];
     for (number, time) in numbers.iter_mut().zip(times.chunks_exact(8)) {
-        *number = i64::from_be_bytes(time.try_into().expect("chunks of 8 bytes"));
+        *number = i64::from_be_bytes(time.try_into().expect("each chunk should be 8 bytes"));
     }
     Ok((key, numbers))
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 fn group_by_topic(result: &Json, part: &str) -> BTreeMap<String, Vec<Json>> {
     let mut topics: BTreeMap<String, Vec<Json>> = BTreeMap::new();
     for record in result[part].as_array().into_iter().flatten() {
-        let topic = record["t"].as_str().expect("each record has its topic");
+        let topic = record["t"].as_str().expect("each record should have a topic");
         topics.entry(topic.to_owned()).or_default().push(record.clone());
     }
     // A buffer's changelog records within one commit are unordered, because Kafka Streams iterates over a hash set.
@@ -39,16 +39,16 @@ fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usi
     let mut differ = Vec::new();
     for (case, result) in cases.lines().zip(expected_results.lines()) {
         let [case, expected]: [Json; 2] =
-            [case, result].map(|line| serde_json::from_str(line).expect("a line is JSON"));
-        assert_eq!(case["id"], expected["id"], "cases and answers have the same order");
+            [case, result].map(|line| serde_json::from_str(line).expect("each line should be JSON"));
+        assert_eq!(case["id"], expected["id"], "cases and expected results should be in the same order");
         let got = case::run_case(&case, fault);
         for part in ["out", "internal"] {
             let (expected, got) = (group_by_topic(&expected, part), group_by_topic(&got, part));
             if expected != got {
                 let topic = expected.keys().chain(got.keys()).find(|topic| expected.get(*topic) != got.get(*topic));
-                let topic = topic.expect("maps that differ do so in a topic");
+                let topic = topic.expect("unequal maps should differ in some topic");
                 let (expected, got) = (expected.get(topic), got.get(topic));
-                differ.push(format!("{}: {topic}\n  wanted {expected:?}\n  got    {got:?}", case["id"]));
+                differ.push(format!("{}: {topic}\n  expected {expected:?}\n  got      {got:?}", case["id"]));
             }
         }
         if expected["topology"].is_string() && names(&expected) != names(&got) {
@@ -56,11 +56,12 @@ fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usi
         }
         // A restart resets the count of dropped records.
         if fault != InjectedFault::Restarts && expected["dropped"] != got["dropped"] {
-            differ.push(format!("{}: dropped {}, not {}", case["id"], got["dropped"], expected["dropped"]));
+            differ
+                .push(format!("{}: dropped {} records, expected {}", case["id"], got["dropped"], expected["dropped"]));
         }
     }
     assert!(differ.is_empty(), "{} differences\n{}", differ.len(), differ.join("\n"));
-    assert_eq!(cases.lines().count(), expected_results.lines().count(), "each case has an answer");
+    assert_eq!(cases.lines().count(), expected_results.lines().count(), "each case should have an expected result");
     cases.lines().count()
 }
 

@@ -20,7 +20,7 @@ fn latest_values<V: thalweg_streams_dsl::Value>(driver: &mut TestDriver, topic: 
 
 #[test]
 fn results_are_independent_of_partition_count() {
-    let topology = Topology::build("rides", rides_topology).expect("a sound topology");
+    let topology = Topology::build("rides", rides_topology).expect("the topology should be valid");
     let results = [1, 7].map(|partitions| {
         let mut driver = TestDriver::with_partitions(&topology, partitions);
         for number in 0..200 {

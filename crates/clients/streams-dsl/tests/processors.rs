@@ -38,7 +38,7 @@ fn run_numbering(has_store: bool, inject_fault: impl Fn(&mut TestDriver)) -> Vec
         let supplier = move || NumberingProcessor { field_counter: 0, store_counter: store.clone() };
         builder.stream::<String, String>("events").process(names, supplier).to("numbered");
     };
-    let mut driver = TestDriver::new(&Topology::build("app", define).expect("a sound topology"));
+    let mut driver = TestDriver::new(&Topology::build("app", define).expect("the topology should be valid"));
     for number in 0..3 {
         inject_fault(&mut driver);
         driver.pipe_input::<String, String>("events", "key", "value", number);
@@ -49,12 +49,12 @@ fn run_numbering(has_store: bool, inject_fault: impl Fn(&mut TestDriver)) -> Vec
 #[test]
 fn store_state_survives_aborts_and_restarts() {
     assert_eq!(run_numbering(true, TestDriver::abort_first_attempts), [1, 2, 3]);
-    assert_eq!(run_numbering(true, |driver| driver.restart().expect("a sound changelog")), [1, 2, 3]);
+    assert_eq!(run_numbering(true, |driver| driver.restart().expect("the changelog should decode")), [1, 2, 3]);
 }
 
 #[test]
 fn field_state_is_lost_on_abort_and_restart() {
     assert_eq!(run_numbering(false, |_| ()), [1, 2, 3]);
     assert_eq!(run_numbering(false, TestDriver::abort_first_attempts), [1, 1, 1]);
-    assert_eq!(run_numbering(false, |driver| driver.restart().expect("a sound changelog")), [1, 1, 1]);
+    assert_eq!(run_numbering(false, |driver| driver.restart().expect("the changelog should decode")), [1, 1, 1]);
 }

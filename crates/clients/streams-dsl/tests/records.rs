@@ -18,20 +18,20 @@ fn pipe(driver: &mut TestDriver, value: Option<&[u8]>, timestamp: i64) -> Result
     let record = TestRecord { key, value, timestamp: Timestamp(timestamp), ..TestRecord::default() };
     driver.pipe_record("amounts", record).map_err(|error| match error {
         TaskError::Record(DeserializationError(reason)) => reason,
-        other => panic!("no record is at fault: {other}"),
+        other => panic!("expected a record error, got: {other}"),
     })
 }
 
 #[test]
 fn undecodable_record_is_rejected_without_side_effects() {
-    let mut driver = TestDriver::new(&Topology::build("app", sum_topology).expect("a sound topology"));
+    let mut driver = TestDriver::new(&Topology::build("app", sum_topology).expect("the topology should be valid"));
     let five = 5_i64.to_be_bytes();
     assert_eq!(pipe(&mut driver, Some(&five), 10), Ok(()));
-    assert_eq!(pipe(&mut driver, Some(b"five"), 5000), Err("i64 has 8 bytes, not 4".to_owned()));
-    let null = "the value is null; read the topic with values of type Option to see nulls";
+    assert_eq!(pipe(&mut driver, Some(b"five"), 5000), Err("i64 requires 8 bytes, got 4".to_owned()));
+    let null = "the value is null; use an Option value type to read nulls from the topic";
     assert_eq!(pipe(&mut driver, None, 5000), Err(null.to_owned()));
     for timestamp in [-1, i64::MAX] {
-        let reason = format!("its timestamp is {timestamp}, and has to be a time since 1970");
+        let reason = format!("invalid timestamp {timestamp}: expected milliseconds since the Unix epoch");
         assert_eq!(pipe(&mut driver, Some(&five), timestamp), Err(reason));
     }
     assert_eq!(pipe(&mut driver, Some(&five), 11), Ok(()));

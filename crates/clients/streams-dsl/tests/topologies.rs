@@ -4,7 +4,7 @@ use std::time::Duration;
 use thalweg_streams_dsl::{Invalid, StoreKind, StreamsBuilder, Topology};
 
 fn build_error(define: impl FnOnce(&StreamsBuilder)) -> String {
-    let Err(Invalid(reason)) = Topology::build("app", define) else { panic!("the topology was taken") };
+    let Err(Invalid(reason)) = Topology::build("app", define) else { panic!("the topology should be rejected") };
     reason
 }
 
@@ -16,7 +16,7 @@ fn topic_cannot_be_both_stream_and_table() {
     });
     assert_eq!(
         reason,
-        "topic rides is read as a stream and as a table, or as two tables; read it once, and use that twice"
+        "topic rides is read as both a stream and a table, or as two tables; read it once and reuse the result"
     );
 }
 
@@ -27,7 +27,7 @@ fn duplicate_store_name_is_rejected() {
         rides.count("rides").to_stream().to("a");
         rides.count("rides").to_stream().to("b");
     });
-    assert_eq!(reason, "two stores are named rides; give one of them another name");
+    assert_eq!(reason, "two stores are named rides; rename one of them");
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn processor_with_unknown_store_is_rejected() {
     }
     let reason =
         build_error(|builder| builder.stream::<String, String>("rides").process(&["seen"], || NoopProcessor).to("out"));
-    assert_eq!(reason, "KSTREAM-PROCESSOR-0000000001 wants the store seen, which was not made; make it first");
+    assert_eq!(reason, "KSTREAM-PROCESSOR-0000000001 uses state store seen, which does not exist; create it first");
 }
 
 #[test]
@@ -56,7 +56,10 @@ fn join_grace_period_requires_versioned_table() {
         let rides = builder.stream::<String, String>("rides");
         rides.join_table(table.grace(Duration::from_secs(1)), |ride, driver| format!("{ride}{driver}")).to("out");
     });
-    assert!(reason.ends_with("events can only wait for a versioned table whose history is as long"), "{reason}");
+    assert!(
+        reason.ends_with("a join grace period requires a versioned table whose history is at least as long"),
+        "{reason}"
+    );
 }
 
 #[test]
@@ -65,7 +68,7 @@ fn subtopology_lists_sources_sinks_and_stores() {
         let rides = builder.stream::<String, String>("rides");
         rides.group_by(|_, cell| cell.clone()).count("demand").to_stream().to("counts");
     });
-    let topology = topology.expect("a sound topology");
+    let topology = topology.expect("the topology should be valid");
     let names = |topics: &[usize]| topics.iter().map(|&topic| topology.topics()[topic].to_string()).collect::<Vec<_>>();
     let parts = topology.subtopologies();
     assert_eq!(parts.len(), 2);
@@ -92,7 +95,7 @@ fn pattern_reads_matching_topics_not_named_in_topology() {
             .to("clicks-all");
     });
     let names = ["clicks-de", "old-clicks-de", "clicks-all", "clicks-fr"];
-    let topology = topology.expect("a sound topology").with_matching_topics(names);
+    let topology = topology.expect("the topology should be valid").with_matching_topics(names);
     let read: Vec<&str> = topology.subtopologies()[0].sources.iter().map(|&topic| &*topology.topics()[topic]).collect();
     assert_eq!(read, ["clicks-de", "clicks-fr"]);
     assert_eq!(["clicks-it", "views"].map(|topic| topology.subtopology_matching(topic)), [Some(0), None]);
@@ -105,7 +108,7 @@ fn pattern_reads_matching_topics_not_named_in_topology() {
 #[test]
 fn invalid_topic_pattern_is_rejected() {
     let built = Topology::build("app", |builder| builder.stream_matching::<String, String>("a)(b").to("out"));
-    assert!(built.is_err_and(|reason| reason.0.contains("no regular expression")));
+    assert!(built.is_err_and(|reason| reason.0.contains("not a valid regular expression")));
 }
 
 #[test]
@@ -114,8 +117,9 @@ fn timestamp_extractor_takes_time_from_value() {
         builder.timestamp_extractor("times-.*", |seconds: &i64, record_time| seconds * 1_000 + record_time);
         builder.stream_matching::<String, Option<i64>>("times-.*").to("out");
     });
-    let mut driver =
-        thalweg_streams_dsl::TestDriver::new(&topology.expect("a sound topology").with_matching_topics(["times-1"]));
+    let mut driver = thalweg_streams_dsl::TestDriver::new(
+        &topology.expect("the topology should be valid").with_matching_topics(["times-1"]),
+    );
     driver.pipe_input::<String, Option<i64>>("times-1", "a", 7, 1);
     driver.pipe_input::<String, Option<i64>>("times-1", "a", None, 2);
     assert_eq!(driver.read_records("out").iter().map(|record| record.timestamp.0).collect::<Vec<_>>(), [7_001, 2]);

@@ -88,7 +88,7 @@ impl App {
     ///
     /// See [`App::run`].
     pub async fn run_on_current_thread(mut self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        // Classic group members space out their heartbeats, so even a thousand of them cost very little.
+        // Classic group members heartbeat infrequently, so even a thousand of them cost very little.
         if self.options.group_protocol == GroupProtocol::Auto {
             self.options.group_protocol = GroupProtocol::Classic;
         }
@@ -195,7 +195,7 @@ mod tests {
         size_of::<F>()
     }
 
-    /// A node that runs SQL may host a thousand idle applications.
+    /// The future must stay small because a node that runs SQL may host a thousand idle applications.
     #[test]
     fn embedded_application_future_is_small() {
         let bytes = size(App::run_on_current_thread);

@@ -1,4 +1,5 @@
-//! Encodes a task's clocks as offset commit metadata, in the Kafka Streams format (`TopicPartitionMetadata`).
+//! Encodes a task's clocks (the timestamps that its operators track) as offset commit metadata, in the Kafka Streams
+//! format (`TopicPartitionMetadata`).
 //!
 //! Kafka Streams writes a version, the stream time and named per-operator numbers, all in Base64. Thalweg names its
 //! clocks by index. Each implementation can therefore resume at the other's stream time, and ignores names that it does

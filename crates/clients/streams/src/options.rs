@@ -174,7 +174,7 @@ impl StreamsOptions {
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.memory_bytes_max < memory::BYTES_MIN {
             let (configured, least) = (self.memory_bytes_max, memory::BYTES_MIN);
-            return Err(Error::Invalid(format!("memory.max.bytes is {configured}, and has to be at least {least}")));
+            return Err(Error::Invalid(format!("memory.max.bytes is {configured}, but must be at least {least}")));
         }
         Ok(())
     }
@@ -184,9 +184,9 @@ impl StreamsOptions {
         let reason = if topology.patterns().next().is_some() {
             "streams groups do not support topic patterns"
         } else if self.standby_replicas > 0 {
-            "a streams group has its own streams.num.standby.replicas, and does not take num.standby.replicas"
+            "streams groups use the group config streams.num.standby.replicas instead of num.standby.replicas"
         } else if self.session_timeout != SESSION_TIMEOUT {
-            "a streams group has its own streams.session.timeout.ms, and does not take session.timeout.ms"
+            "streams groups use the group config streams.session.timeout.ms instead of session.timeout.ms"
         } else {
             return Ok(self.group_protocol);
         };
@@ -212,7 +212,7 @@ impl StreamsOptions {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        let invalid = |expected: &str| Error::Invalid(format!("{name} is `{value}`, and has to be {expected}"));
+        let invalid = |expected: &str| Error::Invalid(format!("{name} is `{value}`, but must be {expected}"));
         let number = || value.parse::<u64>().map_err(|_| invalid("a number"));
         match name {
             "bootstrap.servers" => value.clone_into(&mut self.bootstrap),
@@ -270,7 +270,11 @@ impl StreamsOptions {
                 self.failed = match value.rsplit('.').next() {
                     Some("LogAndFailProcessingExceptionHandler") => ErrorPolicy::Stop,
                     Some("LogAndContinueProcessingExceptionHandler") => ErrorPolicy::Skip,
-                    _ => return Err(invalid("Kafka's LogAndFail- or LogAndContinueProcessingExceptionHandler")),
+                    _ => {
+                        return Err(invalid(
+                            "Kafka's LogAndFailProcessingExceptionHandler or LogAndContinueProcessingExceptionHandler",
+                        ));
+                    }
                 }
             }
             "store.questions.enable" => {
@@ -312,7 +316,8 @@ mod tests {
     fn unsupported_streams_group_options_use_classic_or_fail() {
         let plain = Topology::build("app", |builder| builder.stream::<String, String>("in").to("out"));
         let pattern = Topology::build("app", |builder| builder.stream_matching::<String, String>("in.*").to("out"));
-        let (plain, pattern) = (plain.expect("a topology"), pattern.expect("a topology"));
+        let (plain, pattern) =
+            (plain.expect("the topology should be valid"), pattern.expect("the topology should be valid"));
         assert_eq!(StreamsOptions::default().group_protocol_for(&plain).ok(), Some(GroupProtocol::Auto));
         for (text, topology, word) in [
             ("", &pattern, "pattern"),
@@ -324,7 +329,8 @@ mod tests {
                     .group_protocol_for(topology)
             };
             assert_eq!(protocol("").ok(), Some(GroupProtocol::Classic));
-            let error = protocol("group.protocol=streams").expect_err("it is refused").to_string();
+            let error =
+                protocol("group.protocol=streams").expect_err("the streams protocol should be rejected").to_string();
             assert!(error.contains(word), "{error}");
         }
     }
@@ -334,8 +340,9 @@ mod tests {
         for (text, word) in
             [("security.protocol=SASL_NONE", "security.protocol"), ("commit.interval.ms=soon", "a number")]
         {
-            let error =
-                StreamsOptions::from_properties(&Properties::parse(text)).expect_err("it is refused").to_string();
+            let error = StreamsOptions::from_properties(&Properties::parse(text))
+                .expect_err("the streams protocol should be rejected")
+                .to_string();
             assert!(error.contains(word), "{error}");
         }
     }

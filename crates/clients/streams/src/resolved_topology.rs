@@ -42,7 +42,7 @@ pub(crate) struct ResolvedTopology {
 }
 
 impl ResolvedTopology {
-    /// Computes the layout. `count` returns the partition count of a user topic, or `None` if it does not exist.
+    /// Resolves the topology. `count` returns the partition count of a user topic, or `None` if it does not exist.
     pub(crate) fn new(topology: &Topology, count: impl Fn(&str) -> Option<i32>) -> Result<ResolvedTopology, Error> {
         let subtopologies = topology.subtopologies();
         let counts = PartitionCounts::find(topology, &subtopologies, count)?;
@@ -99,8 +99,8 @@ impl ResolvedTopology {
         let Some(task) = tasks.iter().find(is_new) else { return Ok(()) };
         let topics = self.subtopologies[task.subtopology].sources.iter().map(|&topic| &*topology.topics()[topic]);
         Err(Error::Invalid(format!(
-            "a topic has more partitions than when the application first started, and state is partitioned by key: \
-             reset the application or use a different application id ({})",
+            "a topic has more partitions than when the application first started, but state is partitioned by key: \
+             reset the application or use a different application ID ({})",
             topics.collect::<Vec<_>>().join(", ")
         )))
     }
@@ -195,8 +195,7 @@ impl PartitionCounts {
             let each = |topic: &usize| format!("{} has {}", topology.topics()[*topic], self.0[topic]);
             let each: Vec<String> = provided.iter().map(each).collect();
             return Err(Error::Invalid(format!(
-                "topics that are joined need the same number of partitions, and {}; put `repartition()` before the \
-                 join",
+                "joined topics must have the same number of partitions, but {}; call `repartition()` before the join",
                 each.join(", ")
             )));
         }

@@ -67,9 +67,11 @@ mod tests {
     #[test]
     fn applications_have_separate_state_and_can_delete_it() {
         let scratch = TempDir::new("home");
-        let shared_dir = SharedStateDir::open(&scratch).expect("a folder");
+        let shared_dir = SharedStateDir::open(&scratch).expect("the state directory should open");
         let task = TaskId { subtopology: 0, partition: 1 };
-        let open = |name: &str| shared_dir.stores(name).open(task, "counts", Uuid(7), Offset(9)).expect("a store");
+        let open = |name: &str| {
+            shared_dir.stores(name).open(task, "counts", Uuid(7), Offset(9)).expect("the store should open")
+        };
         for (name, value) in [("a", b"1"), ("ab", b"2")] {
             let mut changes = StoreChanges::default();
             changes.rows.insert(b"k", Some(value));
@@ -77,7 +79,7 @@ mod tests {
         }
         assert_eq!(open("a").get(b"k").as_deref(), Some(&b"1"[..]));
         assert_eq!(shared_dir.stores("a").stored().expect("progress"), [(task, 5)].into());
-        shared_dir.delete_state("a").expect("it is deleted");
+        shared_dir.delete_state("a").expect("the state should be deleted");
         assert_eq!((open("a").get(b"k"), open("a").changelog()), (None, Offset(0)));
         assert_eq!(open("ab").get(b"k").as_deref(), Some(&b"2"[..]));
     }

@@ -26,7 +26,7 @@ impl StateDir {
             let path = root.join(application).join(number.to_string());
             let failed = |error: std::io::Error| {
                 Error::State(format!(
-                    "cannot store state in {}: {error}; set state.dir to another folder",
+                    "cannot store state in {}: {error}; set state.dir to another directory",
                     path.display()
                 ))
             };
@@ -65,7 +65,7 @@ fn process_id(path: &Path) -> std::io::Result<Uuid> {
         Ok(text) => match text.trim().parse() {
             Ok(id) => return Ok(id),
             // A power loss left the file empty.
-            Err(error) => tracing::warn!("{}: {error}; generating a new process id", path.display()),
+            Err(error) => tracing::warn!("{}: {error}; generating a new process ID", path.display()),
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(error),
@@ -85,12 +85,13 @@ mod tests {
     #[test]
     fn each_process_locks_its_own_directory_and_reuses_it() {
         let scratch = TempDir::new("state-dir");
-        let first = StateDir::lock_first_free(&scratch, "app").expect("a folder");
-        let second = StateDir::lock_first_free(&scratch, "app").expect("another one");
+        let first = StateDir::lock_first_free(&scratch, "app").expect("a state directory should be locked");
+        let second = StateDir::lock_first_free(&scratch, "app").expect("a second state directory should be locked");
         assert_ne!((first.path(), first.process()), (second.path(), second.process()));
         let (path, process) = (first.path().to_owned(), first.process());
         drop(first);
-        let again = StateDir::lock_first_free(&scratch, "app").expect("the first one");
+        let again =
+            StateDir::lock_first_free(&scratch, "app").expect("the first state directory should be locked again");
         assert_eq!((again.path(), again.process()), (&*path, process));
     }
 }

@@ -16,7 +16,8 @@ enum ThreadRole {
     Background,
 }
 
-/// Runs each part on its own thread and runtime, so that a long computation blocks nothing else.
+/// Runs each worker, and the background work, on its own thread and runtime, so that a long computation blocks nothing
+/// else.
 pub(crate) async fn run_on_dedicated_threads(
     shared: Arc<AppShared>,
     stopping: watch::Sender<bool>,
@@ -96,7 +97,7 @@ impl Drop for ThreadExitGuard {
     fn drop(&mut self) {
         // The channel has capacity for one message per thread.
         if self.exit_tx.try_send(self.end.clone()).is_err() {
-            tracing::debug!("the application has ended before one of its threads");
+            tracing::debug!("the application exited before one of its threads");
         }
     }
 }

@@ -309,7 +309,7 @@ impl Worker {
             if count == 0 || Instant::now() >= self.membership.next_heartbeat_at() {
                 break;
             }
-            // The next records arrive meanwhile.
+            // Yield so that the next records can arrive.
             tokio::task::yield_now().await;
         }
         self.pause_full_inputs();
@@ -374,6 +374,6 @@ impl Worker {
 /// Waits until the application is asked to stop.
 pub(crate) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     if stop.wait_for(|stop| *stop).await.is_err() {
-        tracing::debug!("the application has ended without a word");
+        tracing::debug!("the application exited without sending a stop signal");
     }
 }

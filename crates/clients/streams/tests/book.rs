@@ -10,9 +10,12 @@ fn read(path: &str) -> String {
 #[test]
 fn streams_chapter_matches_example_programs() {
     let chapter = read("docs/book/streams.md");
-    assert!(chapter.contains(&read("crates/clients/streams/examples/word_count.rs")), "word count differs");
+    assert!(
+        chapter.contains(&read("crates/clients/streams/examples/word_count.rs")),
+        "the guide's word count program differs from the example"
+    );
     let surge = read("examples/surge/src/lib.rs");
     let topology = surge.split_once("/// The topology.\n").and_then(|(_, rest)| rest.split_once("\n}\n"));
-    let (topology, _) = topology.expect("the function of the topology");
-    assert!(chapter.contains(topology), "surge pricing differs");
+    let (topology, _) = topology.expect("the topology function should be found");
+    assert!(chapter.contains(topology), "the guide's surge pricing program differs from the source");
 }

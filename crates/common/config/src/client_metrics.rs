@@ -3,7 +3,7 @@
 use crate::row::{ConfigSupport, ConfigType, Row, Update};
 
 /// All client metrics configs, sorted by name.
-#[rustfmt::skip] // one line a config
+#[rustfmt::skip] // one config per line
 pub const ROWS: &[Row] = &[
     Row { name: "interval.ms", config_type: ConfigType::Int, default: Some("300000"), valid_values: "[100,...,3600000]", update: Update::ClusterWide, support: ConfigSupport::Implemented },
     Row { name: "match", config_type: ConfigType::List, default: Some(""), valid_values: "", update: Update::ClusterWide, support: ConfigSupport::Implemented },

@@ -4,7 +4,7 @@
 // tidy: table, because every Kafka config has a line.
 
 /// Config names and descriptions, sorted by name.
-#[rustfmt::skip] // one line a config
+#[rustfmt::skip] // one config per line
 const DESCRIPTIONS: &[(&str, &str)] = &[
     ("add.partitions.to.txn.retry.backoff.max.ms", "The maximum backoff in ms before a broker retries adding a partition to a transaction."),
     ("add.partitions.to.txn.retry.backoff.ms", "The initial backoff in ms before a broker retries adding a partition to a transaction."),

@@ -33,9 +33,10 @@ pub(crate) fn check(
         };
         if !is_protected && !is_loopback(host) {
             errors.push(format!(
-                "listener {name} is open to other machines ({}:{port}) and asks for no {credential}: {fix}bind it to \
-                 127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only machines that you trust can reach it",
-                if host.is_empty() { "every address" } else { host }
+                "listener {name} is reachable from other machines ({}:{port}) and requires no {credential}: \
+                 {fix}bind it to 127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only trusted machines can \
+                 reach it",
+                if host.is_empty() { "all interfaces" } else { host }
             ));
         }
     }
@@ -43,8 +44,8 @@ pub(crate) fn check(
     let host = metrics.rsplit_once(':').map_or(metrics, |(host, _)| host);
     if !metrics.is_empty() && !is_loopback(host.trim_start_matches('[').trim_end_matches(']')) {
         errors.push(format!(
-            "thalweg.metrics.listen shows the names of topics and groups to other machines ({metrics}): bind it to \
-             127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only machines that you trust can reach it"
+            "thalweg.metrics.listen exposes topic and group names to other machines ({metrics}): bind it to \
+             127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only trusted machines can reach it"
         ));
     }
 }

@@ -3,7 +3,7 @@
 use crate::row::{ConfigSupport, ConfigType, Row, Update};
 
 /// All group configs, sorted by name.
-#[rustfmt::skip] // one line a config
+#[rustfmt::skip] // one config per line
 pub const ROWS: &[Row] = &[
     Row { name: "consumer.assignment.interval.ms", config_type: ConfigType::Int, default: Some("1000"), valid_values: "[0,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     Row { name: "consumer.heartbeat.interval.ms", config_type: ConfigType::Int, default: Some("5000"), valid_values: "[1,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },

@@ -8,7 +8,7 @@ pub fn list_items(value: &str) -> impl Iterator<Item = &str> {
 /// Checks that a list has no empty or duplicate items.
 pub(crate) fn check_unique_items(value: &str) -> Result<(), &'static str> {
     if has_empty_item(value) {
-        return Err("a word of the list is empty");
+        return Err("the list contains an empty entry");
     }
     let all: Vec<&str> = list_items(value).collect();
     let repeated = all.iter().enumerate().any(|(at, word)| all[..at].contains(word));

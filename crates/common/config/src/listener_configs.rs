@@ -85,7 +85,7 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigE
     };
     let Some(row) = node_row(name).filter(|_| supports_listener_prefix(name)) else {
         return Err(format!(
-            "{key} has no effect: with a listener's name there are ssl.*, sasl.* and connections.max.reauth.ms"
+            "{key} has no effect: only ssl.*, sasl.* and connections.max.reauth.ms can be set per listener"
         )
         .into());
     };

@@ -118,7 +118,7 @@ pub(crate) fn listeners(values: &Values<'_>, roles: ProcessRoles, errors: &mut V
     }
     for listener in listeners.iter().filter(|listener| !listener.is_controller && !roles.broker) {
         errors.push(format!(
-            "listeners contains {}, which is a client listener, but this node is a controller alone: remove it, or \
+            "listeners contains {}, which is a client listener, but this node is only a controller: remove it, or \
              add it to controller.listener.names",
             listener.name
         ));
@@ -133,10 +133,10 @@ pub(crate) fn listeners(values: &Values<'_>, roles: ProcessRoles, errors: &mut V
     check_ports(&listeners, errors);
     check_advertised(&listeners, &advertised, &controllers, errors);
     if roles.broker && !advertised.is_empty() && advertised.iter().all(|(name, _)| controllers.contains(name)) {
-        errors.push("advertised.listeners names no listener for clients".into());
+        errors.push("advertised.listeners contains no client listener".into());
     }
     if roles.broker && !listeners.iter().any(|listener| !listener.is_controller) {
-        errors.push("listeners names no listener for clients".into());
+        errors.push("listeners contains no client listener".into());
     } else if roles.broker {
         check_inter_broker(values, &listeners, &advertised, errors);
     }
@@ -174,7 +174,7 @@ fn build_listeners(
             continue;
         };
         if listeners.iter().any(|known| known.name == name) {
-            errors.push(format!("listener {name} is named twice"));
+            errors.push(format!("listener {name} is defined twice"));
         }
         let advertised_match =
             advertised.iter().find(|(other, _)| *other == name).map(|(_, endpoint)| endpoint.clone());
@@ -188,10 +188,10 @@ fn build_listeners(
 /// listener.
 fn check_controllers(listeners: &[Listener], controllers: &[String], errors: &mut Vec<String>) {
     if controllers.is_empty() {
-        errors.push("controller.listener.names is missing: name the listener that controllers use".into());
+        errors.push("controller.listener.names is missing: specify the listener that controllers use".into());
     }
     for name in controllers.iter().filter(|name| !listeners.iter().any(|listener| listener.name == **name)) {
-        errors.push(format!("controller.listener.names names {name}, which is not in listeners"));
+        errors.push(format!("controller.listener.names contains {name}, which is not in listeners"));
     }
 }
 
@@ -221,13 +221,13 @@ fn check_advertised(
 ) {
     for (name, _) in advertised {
         if !listeners.iter().any(|listener| listener.name == *name) && !controllers.contains(name) {
-            errors.push(format!("advertised.listeners names {name}, which is not in listeners"));
+            errors.push(format!("advertised.listeners contains {name}, which is not in listeners"));
         }
     }
     for listener in listeners.iter().filter(|listener| !listener.is_controller) {
         if listener.advertised.host == "0.0.0.0" {
             errors.push(format!(
-                "advertised.listeners would send clients of {} to 0.0.0.0, which is nowhere: set it to an address of this machine",
+                "advertised.listeners would send clients of {} to 0.0.0.0, which is not routable: set it to an address of this machine",
                 listener.name
             ));
         }
@@ -244,8 +244,9 @@ fn check_inter_broker(
     let (named, protocol) =
         (values.get_explicit("inter.broker.listener.name"), values.get_explicit("security.inter.broker.protocol"));
     if named.is_some() && protocol.is_some() {
-        errors
-            .push("inter.broker.listener.name and security.inter.broker.protocol exclude each other: keep one".into());
+        errors.push(
+            "inter.broker.listener.name and security.inter.broker.protocol cannot both be set: remove one".into(),
+        );
         return;
     }
     let (config, expected) = match (named, protocol) {

@@ -3,7 +3,7 @@
 use crate::row::{ConfigSupport, ConfigType, Row, Update};
 
 /// All node configs, sorted by name.
-#[rustfmt::skip] // one line a config
+#[rustfmt::skip] // one config per line
 pub const ROWS: &[Row] = &[
     Row { name: "add.partitions.to.txn.retry.backoff.max.ms", config_type: ConfigType::Int, default: Some("100"), valid_values: "[0,...]", update: Update::ReadOnly, support: ConfigSupport::Unimplemented },
     Row { name: "add.partitions.to.txn.retry.backoff.ms", config_type: ConfigType::Int, default: Some("20"), valid_values: "[1,...]", update: Update::ReadOnly, support: ConfigSupport::Unimplemented },

@@ -147,7 +147,7 @@ impl NodeConfig {
     #[must_use]
     pub fn get_i64(&self, name: &str) -> i64 {
         let text = self.value(name).unwrap_or_else(|| panic!("{name} has no value"));
-        text.parse().unwrap_or_else(|_| panic!("{name} is no whole number"))
+        text.parse().unwrap_or_else(|_| panic!("{name} is not an integer"))
     }
 
     /// Returns the inter-broker listener: the client listener named by `inter.broker.listener.name` or
@@ -270,7 +270,7 @@ fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &m
         ConfigSupport::UnsafeToIgnore => errors.extend(check_security_config(key, row, value).err().map(String::from)),
         ConfigSupport::Unimplemented if Some(value.trim()) == row.default => {}
         ConfigSupport::Unimplemented => {
-            warnings.push(ConfigWarning(format!("{key} is not honoured yet: it has no effect")))
+            warnings.push(ConfigWarning(format!("{key} is not supported yet: it has no effect")))
         }
     }
 }
@@ -340,11 +340,12 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
 /// Returns the total memory limit for partially received requests, in bytes.
 fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<usize, ConfigError> {
     match configured {
-        // Kafka's default is unlimited, which lets partially sent requests exhaust memory (S03).
+        // Kafka's default is unlimited, which lets partially sent requests exhaust memory (S03 in
+        // docs/internals/attacks.md).
         0 => Ok(2 * request_bytes_max),
         bytes if bytes >= request_bytes_max => Ok(bytes),
         bytes => Err(format!(
-            "queued.max.request.bytes is {bytes}, less than socket.request.max.bytes ({request_bytes_max}): raise it, or leave it out"
+            "queued.max.request.bytes is {bytes}, less than socket.request.max.bytes ({request_bytes_max}): increase it or remove it"
         ).into()),
     }
 }
@@ -357,7 +358,7 @@ fn has_authorizer(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
         Some(STANDARD_AUTHORIZER) => true,
         Some(other) => {
             errors.push(format!(
-                "authorizer.class.name is {other}, which cannot be run here: there is only {STANDARD_AUTHORIZER}"
+                "authorizer.class.name is {other}, which this node cannot load: only {STANDARD_AUTHORIZER} is supported"
             ));
             true
         }
@@ -391,7 +392,7 @@ fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
     }
     let id = newer.or(older).and_then(|id| id.parse::<i32>().ok()).filter(|id| *id >= 0);
     id.unwrap_or_else(|| {
-        errors.push("node.id is missing or not a number of 0 or more: give this node its id".into());
+        errors.push("node.id is missing or invalid: set it to a non-negative integer".into());
         0
     })
 }
@@ -401,11 +402,11 @@ fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
 fn voter_role_conflict(roles: ProcessRoles, node_id: i32, voters: &[QuorumVoter]) -> Option<String> {
     match (roles.controller, voters.iter().any(|voter| voter.node_id == node_id)) {
         (true, false) if !voters.is_empty() => {
-            Some(format!("controller.quorum.voters has no voter {node_id}, and this node is a controller: add it"))
+            Some(format!("this node is a controller, but controller.quorum.voters has no voter {node_id}: add it"))
         }
         (false, true) => Some(format!(
-            "node.id {node_id} is a voter's in controller.quorum.voters, and this node is no controller: give it \
-             an id that no controller has"
+            "node.id {node_id} is a voter in controller.quorum.voters, but this node is not a controller: use an ID \
+             that no controller has"
         )),
         _ => None,
     }
@@ -428,7 +429,7 @@ fn check_early_start_listeners(values: &Values<'_>, listeners: &[Listener], erro
     for name in list_items(values.get_explicit("early.start.listeners").unwrap_or_default()) {
         let is_match = |known: &str| known.eq_ignore_ascii_case(name);
         if !listeners.iter().any(|listener| is_match(&listener.name)) && !controllers().any(is_match) {
-            errors.push(format!("early.start.listeners names {name}, and there is no such listener"));
+            errors.push(format!("early.start.listeners contains {name}, but there is no such listener"));
         }
     }
 }

@@ -228,7 +228,7 @@ mod tests {
     fn resolve(providers: &str, key: &str, value: &str) -> Result<String, String> {
         let properties = Properties::parse(&format!("{providers}\n{key}={value}"));
         let resolved = resolve_placeholders(&properties, &FakeSources).map_err(|error| error.to_string())?;
-        Ok(resolved.get(key).expect("the key is kept").to_owned())
+        Ok(resolved.get(key).expect("the key should still be present").to_owned())
     }
 
     #[test]
@@ -268,11 +268,11 @@ mod tests {
     #[test]
     fn node_config_rejects_unresolved_placeholder() {
         let node = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\n";
-        let config = NodeConfig::from_properties(&Properties::parse(node)).expect("a valid config").config;
+        let config = NodeConfig::from_properties(&Properties::parse(node)).expect("the config should be valid").config;
         let (key, value) = ("listener.name.plaintext.plain.sasl.jaas.config", "M required user_a=\"${env:A}\";");
         let in_file = NodeConfig::from_properties(&Properties::parse(&format!("{node}{key}={value}"))).err();
         for errors in [in_file, config.with_dynamic_configs([(key, value)].into_iter()).err()] {
-            assert!(errors.expect("it is rejected")[0].contains("unresolved placeholder"));
+            assert!(errors.expect("the placeholder should be rejected")[0].contains("unresolved placeholder"));
         }
     }
 }

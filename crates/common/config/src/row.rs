@@ -157,9 +157,11 @@ impl Row {
     fn validate_list(&self, value: &str) -> Result<(), ConfigError> {
         let Some(allowed) = self.allowed_values() else { return Ok(()) };
         if has_empty_item(value) {
-            return Err(
-                format!("Invalid value {value} for configuration {}: a word of the list is empty", self.name).into()
-            );
+            return Err(format!(
+                "Invalid value {value} for configuration {}: the list contains an empty entry",
+                self.name
+            )
+            .into());
         }
         for word in list_items(value) {
             if !allowed.contains(&word) {

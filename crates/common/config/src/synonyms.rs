@@ -1,6 +1,6 @@
 //! The node configs that provide the defaults for topic configs, in order of precedence.
 
-/// Topic config, then the node's configs that it falls back to.
+/// Each topic config with the node configs that it falls back to.
 pub const TOPIC_SYNONYMS: &[(&str, &[&str])] = &[
     ("cleanup.policy", &["log.cleanup.policy"]),
     ("compression.gzip.level", &["compression.gzip.level"]),

@@ -100,7 +100,7 @@ fn rejects_listener_configs_that_kafka_4_4_0_ignores() {
 fn errors_name_the_invalid_config() {
     for (line, word) in [
         ("num.partitions=0", "num.partitions"),
-        ("process.roles=controller", "a controller alone"),
+        ("process.roles=controller", "only a controller"),
         ("process.roles=broker,zookeeper", "process.roles"),
         ("process.roles=broker", "controller.listener.names"),
         ("listeners=nonsense", "nonsense"),
@@ -109,7 +109,7 @@ fn errors_name_the_invalid_config() {
         ("controller.quorum.voters=1@host", "controller.quorum.voters"),
         ("controller.quorum.voters=-1@host:1", "`-1@host:1` in controller.quorum.voters"),
         ("controller.quorum.voters=2@host:1,3@host:2", "controller.quorum.voters has no voter 1"),
-        ("process.roles=broker\ncontroller.quorum.voters=1@host:1", "node.id 1 is a voter's"),
+        ("process.roles=broker\ncontroller.quorum.voters=1@host:1", "node.id 1 is a voter in"),
         ("log.durability=never", "log.durability"),
     ] {
         let errors = read(line).unwrap_err();
@@ -127,7 +127,7 @@ fn conflicting_listeners_and_ids_prevent_startup() {
         ("advertised.listeners=PLAINTEXT://0.0.0.0:9092", "0.0.0.0"),
         (
             "inter.broker.listener.name=\nadvertised.listeners=CONTROLLER://localhost:9093",
-            "advertised.listeners names no listener for clients",
+            "advertised.listeners contains no client listener",
         ),
         (
             &*format!(
@@ -139,7 +139,7 @@ fn conflicting_listeners_and_ids_prevent_startup() {
         ("inter.broker.listener.name=CONTROLLER", "inter.broker.listener.name"),
         ("security.inter.broker.protocol=SASL_SSL", "security.inter.broker.protocol"),
         ("inter.broker.listener.name=\nsecurity.inter.broker.protocol=SASL_SSL", "security.inter.broker.protocol"),
-        ("early.start.listeners=PLAINTEXT,NOPE", "early.start.listeners names NOPE"),
+        ("early.start.listeners=PLAINTEXT,NOPE", "early.start.listeners contains NOPE"),
         ("controller.listener.names=CTL", "controller.listener.names"),
         ("broker.id=7", "broker.id"),
         ("broker.id=-1", "broker.id"),
@@ -168,14 +168,14 @@ fn conflicting_listeners_and_ids_prevent_startup() {
 fn standalone_node_needs_no_controller_listener() {
     let standalone = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092\nlog.dirs=/d\n";
     let read = |more: &str| NodeConfig::from_properties(&Properties::parse(&format!("{standalone}{more}")));
-    let config = read("").expect("a configuration").config;
+    let config = read("").expect("the config should be valid").config;
     assert!(config.listeners.iter().all(|listener| !listener.is_controller));
     for (half, word) in [
-        ("controller.listener.names=CONTROLLER", "controller.listener.names names CONTROLLER"),
+        ("controller.listener.names=CONTROLLER", "controller.listener.names contains CONTROLLER"),
         ("controller.quorum.bootstrap.servers=localhost:9093", "controller.listener.names is missing"),
         ("controller.quorum.voters=1@localhost:9093", "controller.listener.names is missing"),
     ] {
-        let errors = read(half).expect_err("half a quorum");
+        let errors = read(half).expect_err("an incomplete quorum config should be rejected");
         assert!(errors.iter().any(|error| error.contains(word)), "{half}: {errors:?}");
     }
 }
@@ -200,7 +200,7 @@ fn conflicting_group_configs_prevent_startup() {
     let fits = "group.consumer.min.session.timeout.ms=6000\ngroup.consumer.session.timeout.ms=6000";
     assert!(read(fits).is_ok());
     let errors = read("group.consumer.session.timeout.ms=x").unwrap_err();
-    assert_eq!(errors.len(), 1, "what is no number has no bounds: {errors:?}");
+    assert_eq!(errors.len(), 1, "a non-numeric value should not also fail the bounds check: {errors:?}");
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn assignors_are_accepted_by_name_or_kafka_class() {
         let reason = read(invalid).unwrap_err();
         assert!(reason.contains("group.consumer.assignors"), "{invalid}: {reason}");
     }
-    assert!(read("com.example.Mine").unwrap_err().contains("name one of them or both"));
+    assert!(read("com.example.Mine").unwrap_err().contains("specify uniform, range or both"));
 }
 
 #[test]
@@ -323,7 +323,11 @@ fn group_config_synonyms_name_the_broker_config() {
     let timeout = "consumer.session.timeout.ms";
     assert_eq!(synonym(timeout), ("group.consumer.session.timeout.ms", Some("45000")));
     assert_eq!(synonym("streams.assignor.name"), ("group.streams.assignors", Some("other")));
-    assert_eq!(synonym("share.isolation.level").0, "share.isolation.level", "no broker's config is behind it");
+    assert_eq!(
+        synonym("share.isolation.level").0,
+        "share.isolation.level",
+        "this group config should have no broker synonym"
+    );
 }
 
 /// S45: a password is never exposed, wherever it was set, and unknown configs are treated as sensitive.

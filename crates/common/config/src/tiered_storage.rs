@@ -57,7 +57,7 @@ impl FromStr for RestoreOrigin {
                 Ok(RestoreOrigin { topic_id, leader_epoch: LeaderEpoch(epoch) })
             }
             _ => Err(format!(
-                "Invalid value {text} for configuration {}: expected a topic id and a leader epoch, as set by \
+                "Invalid value {text} for configuration {}: expected a topic ID and a leader epoch, as set by \
                  `thalweg topic undelete`",
                 RestoreOrigin::CONFIG
             )
@@ -83,7 +83,7 @@ pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<
     }
     if let Some(class) = value("remote.log.storage.manager.class.name").filter(|class| *class != AIVEN_PLUGIN_CLASS) {
         errors.push(format!(
-            "remote.log.storage.manager.class.name is {class}, which cannot be run here: leave it out, or name {AIVEN_PLUGIN_CLASS}, whose configs this node understands"
+            "remote.log.storage.manager.class.name is {class}, which this node cannot load: remove it, or set it to {AIVEN_PLUGIN_CLASS}, whose configs this node supports"
         ));
     }
     let [store, metadata] = plugin_prefixes(properties);
@@ -98,7 +98,7 @@ pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<
             None => default,
             Some((Ok(number), _)) if number > 0 => number,
             Some((_, text)) => {
-                errors.push(format!("{metadata}{name} is {text}, and not a number above 0"));
+                errors.push(format!("{metadata}{name} is {text}, but must be a positive number"));
                 default
             }
         }
@@ -135,7 +135,7 @@ pub fn validate_tiered_storage(
     if let Some(new) = origin(topic).filter(|new| origin(before).as_ref() != Some(new)) {
         new.parse::<RestoreOrigin>()?;
         if !is_true(&text("remote.storage.enable")) {
-            return Err(format!("{} needs remote.storage.enable=true", RestoreOrigin::CONFIG).into());
+            return Err(format!("{} requires remote.storage.enable=true", RestoreOrigin::CONFIG).into());
         }
     }
     if !is_true(&text("remote.storage.enable")) {
@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(found, Some(TieredStorageConfig { store, metadata_partitions: 50, metadata_replicas: 1 }));
         assert!(errors.is_empty());
         read(&Properties::parse(&text.replace("aiven", "other")), &mut errors);
-        assert!(errors[0].contains("cannot be run here"));
+        assert!(errors[0].contains("this node cannot load"));
         assert_eq!(read(&Properties::parse(""), &mut errors), None);
     }
 }

@@ -3,7 +3,7 @@
 use crate::row::{ConfigSupport, ConfigType, Row, Update};
 
 /// All topic configs, sorted by name.
-#[rustfmt::skip] // one line a config
+#[rustfmt::skip] // one config per line
 pub const ROWS: &[Row] = &[
     Row { name: "cleanup.policy", config_type: ConfigType::List, default: Some("delete"), valid_values: "[compact, delete]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     Row { name: "compression.gzip.level", config_type: ConfigType::Int, default: Some("-1"), valid_values: "[1,...,9] or -1", update: Update::ReadOnly, support: ConfigSupport::Implemented },

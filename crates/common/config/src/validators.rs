@@ -45,10 +45,10 @@ fn validate_consumer_assignors(value: &str) -> Result<(), &'static str> {
         return Err("the list is empty: remove the config, or specify uniform, range or both");
     }
     if names.len() < list_items(value).count() {
-        return Err("this node has the assignors uniform and range and loads no classes: name one of them or both");
+        return Err("this node cannot load assignor classes: specify uniform, range or both");
     }
     let repeated = names.iter().enumerate().any(|(at, name)| names[..at].contains(name));
-    if repeated { Err("an assignor stands in the list by its name and by its class: name it once") } else { Ok(()) }
+    if repeated { Err("an assignor is listed by both its name and its class: list it once") } else { Ok(()) }
 }
 
 /// Validates a throttled replicas list: empty, `*`, or comma-separated `PARTITION:BROKER` pairs.
@@ -129,7 +129,7 @@ pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, 
         };
         let whole_value = format!("^(?:{})$", expression.trim());
         let built = RegexBuilder::new(&whole_value).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
-        built.map(|regex| (key, regex)).map_err(|_| format!("what {key} is to match is no regular expression"))
+        built.map(|regex| (key, regex)).map_err(|_| format!("the pattern for {key} is not a valid regular expression"))
     };
     if list_items(value).count() > MAX_PATTERNS {
         return Err(format!("a subscription can have at most {MAX_PATTERNS} client match patterns").into());

@@ -2,7 +2,7 @@
 //!
 //! A connection is *busy* while the server works for it, and *idle* otherwise. Only busy connections count against the
 //! limits. A few more connections may be open, and when those run out too, the oldest idle one is closed. Idle
-//! connections therefore cannot close a port, and a client over a limit gets an error instead of a timeout.
+//! connections therefore cannot lock other clients out, and a client over a limit gets an error instead of a timeout.
 
 use crate::limit_error::LimitError;
 use crate::memory::MemoryBudget;
@@ -56,7 +56,7 @@ pub struct Connection(Rc<State>);
 struct State {
     address: IpAddr,
     listener: Weak<Connections>,
-    /// The number of live [`BusyGuard`] guards.
+    /// The number of live [`BusyGuard`]s.
     requests: Cell<usize>,
     /// Whether the current request is waiting for the body of a client that has not authenticated.
     is_awaiting_body: Cell<bool>,

@@ -47,8 +47,8 @@ pub enum ListenError {
     Address(String, io::Error),
     /// Other machines could connect without authentication.
     #[error(
-        "{0} can be reached from other machines without authentication: use 127.0.0.1:PORT, or add a SASL listener to \
-         the brokers, whose users then log in here too"
+        "{0} can be reached from other machines without authentication: use 127.0.0.1:PORT, or add a SASL listener \
+         to the brokers so that the same users can log in here"
     )]
     Unauthenticated(String),
     /// The socket could not be bound.
@@ -168,7 +168,7 @@ impl Listener {
 }
 
 fn configure_socket(socket: &tokio::net::TcpStream) -> io::Result<()> {
-    // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgement of the previous one.
+    // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgment of the previous one.
     socket.set_nodelay(true)?;
     SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 6))
 }

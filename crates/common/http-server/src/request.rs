@@ -20,12 +20,12 @@ use tokio::time::Instant;
 
 /// The maximum body size before a client has authenticated. A login form fits.
 const MAX_ANONYMOUS_BODY_BYTES: usize = 16 << 10;
-/// The maximum body size after that.
+/// The maximum body size for an authenticated client.
 const BODY_BYTES_MAX: usize = 16 << 20;
 /// The memory that every authenticated request is charged for its headers and its handler. This also limits the
 /// concurrent requests of one user, including those whose client has disconnected.
 pub(crate) const REQUEST_BYTES: usize = 256 << 10;
-/// How far a body may fall below [`MIN_BODY_BYTES_PER_SECOND`].
+/// How much longer a body may take than it would at [`MIN_BODY_BYTES_PER_SECOND`].
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_BODY_BYTES_PER_SECOND: u32 = 4096;
 /// How long a streamed body may pause between chunks.
@@ -113,7 +113,7 @@ impl Request {
             Some(credentials) => Ok(Some(credentials)),
             None => Err(Response::text(
                 401,
-                "a name and a password are taken, as `Authorization: Basic ..`, or a token, as `Authorization: Bearer ..`",
+                "expected a user name and password as `Authorization: Basic ...`, or a token as `Authorization: Bearer ...`",
             )),
         }
     }

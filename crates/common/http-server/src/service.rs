@@ -36,7 +36,7 @@ impl Service {
             let serving = async move {
                 tokio::select! {
                     _ = stopped => {}
-                    error = serve(listener) => tracing::error!(%error, "the {name} has ended"),
+                    error = serve(listener) => tracing::error!(%error, "the {name} stopped"),
                 }
             };
             match runtime {
@@ -44,10 +44,10 @@ impl Service {
                 Ok(runtime) => {
                     let served = LocalSet::new().block_on(&runtime, async { spawn_local(serving).await });
                     if let Err(error) = served {
-                        tracing::error!(%error, "the {name} broke");
+                        tracing::error!(%error, "the {name} failed");
                     }
                 }
-                Err(error) => tracing::error!(%error, "the {name} does not start"),
+                Err(error) => tracing::error!(%error, "the {name} failed to start"),
             }
         };
         let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(run)?;

@@ -11,13 +11,19 @@ use tokio::net::TcpStream;
 fn public_listener_requires_authentication_or_opt_in() {
     let with_login = ListenerOptions { has_authentication: true, ..ListenerOptions::default() };
     let on_purpose = ListenerOptions { allow_insecure: true, ..ListenerOptions::default() };
-    let loopback = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("nobody else reaches it");
+    let loopback = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("a loopback listener should open");
     assert!(!loopback.is_public() && loopback.to_string().starts_with("http://127.0.0.1:"), "{loopback}");
     for other in ["0.0.0.0:0", "[::]:0"] {
-        let error = Listener::open(other, &ListenerOptions::default()).expect_err("others could connect").to_string();
+        let error = Listener::open(other, &ListenerOptions::default())
+            .expect_err("an unauthenticated public listener should be rejected")
+            .to_string();
         assert!(error.contains("use 127.0.0.1"), "{error}");
         for options in [&with_login, &on_purpose] {
-            assert!(Listener::open(other, options).expect("it is protected, or meant").is_public());
+            assert!(
+                Listener::open(other, options)
+                    .expect("an authenticated or explicitly insecure listener should open")
+                    .is_public()
+            );
         }
     }
     for (invalid, reason) in
@@ -43,7 +49,7 @@ async fn send_request(address: std::net::SocketAddr, headers: &str) -> String {
     let request = format!("POST /x?y=1 HTTP/1.1\r\n{headers}Content-Length: 2\r\nConnection: close\r\n\r\nhi");
     stream.write_all(request.as_bytes()).await.expect("asks");
     let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("is answered");
+    stream.read_to_string(&mut response).await.expect("the response should arrive");
     response
 }
 
@@ -69,9 +75,9 @@ async fn foreign_host_or_origin_is_rejected() {
         let response = send_request(address, "Host: localhost:1\r\n").await;
         assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("POST /x y=1 hi\n"), "{response}");
         let response = send_request(address, "Host: localhost\r\nAuthorization: Basic YWxpY2U6YTpi\r\n").await;
-        assert!(response.ends_with("alice a:b\n"), "a password may have colons: {response}");
+        assert!(response.ends_with("alice a:b\n"), "a password may contain colons: {response}");
         let response = send_request(address, "Host: localhost\r\nAuthorization: Basic Og==\r\n").await;
-        assert!(response.ends_with("hi\n"), "nobody is no user: {response}");
+        assert!(response.ends_with("hi\n"), "an empty user name should count as no credentials: {response}");
         let response = send_request(address, "Host: localhost\r\nAuthorization: Bearer x.y.z\r\n").await;
         assert!(response.ends_with("x.y.z\n"), "{response}");
         for headers in ["Authorization: Digest x\r\n", "Authorization: Basic =\r\n", "Authorization: Basic YQ==\r\n"] {

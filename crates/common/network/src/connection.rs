@@ -1,9 +1,10 @@
 //! Server-side connection: one task that reads, splits frames, calls the service, and sends the responses in order.
 //!
-//! Each turn handles every complete frame that has arrived, and then sends every ready response with as few system
-//! calls as possible. It stops reading when the number or total size of queued responses exceeds its limit, including
-//! responses blocked behind one that is not ready. A peer that does not read therefore cannot make it buffer more
-//! (S12). When requests take long, it yields to other connections between them.
+//! Each time the task runs (a "turn"), it handles every complete frame that has arrived, and then sends every ready
+//! response with as few system calls as possible. It stops reading when the number or total size of queued responses
+//! exceeds its limit, including responses blocked behind one that is not ready. A peer that does not read therefore
+//! cannot make it buffer more (S12 in docs/internals/attacks.md). When requests take long, it yields to other
+//! connections between them.
 
 pub(crate) mod input;
 mod output;
@@ -222,8 +223,8 @@ impl<S: Service> Connection<S> {
                 Err(end) => return Poll::Ready(end),
             }
             progress |= self.queue_ready_responses(cx);
-            // A turn sends one slice of a file at most. The bytes after a reply's last slice leave in the same turn,
-            // since the peer cannot use the reply without them.
+            // Send at most one file slice before yielding. The bytes after a response's last slice are sent before
+            // yielding too, since the peer cannot use the response without them.
             if should_yield && !self.output.is_empty() && !self.output.all_ranges_sent() {
                 break;
             }
@@ -353,7 +354,7 @@ impl<S: Service> Connection<S> {
             Reply::Ready(outgoing) => self.enqueue(ResponseSlot::Ready(outgoing)),
             Reply::Deferred(mut pending) => match pending.as_mut().poll(cx) {
                 Poll::Ready(Some(outgoing)) => self.enqueue(ResponseSlot::Ready(outgoing)),
-                Poll::Ready(None) => self.enqueue(ResponseSlot::Close("a reply was abandoned".to_owned())),
+                Poll::Ready(None) => self.enqueue(ResponseSlot::Close("a response was abandoned".to_owned())),
                 Poll::Pending => self.enqueue(ResponseSlot::Waiting(pending)),
             },
             Reply::BlockingReply(undecided) => {
@@ -412,7 +413,7 @@ impl<S: Service> Connection<S> {
                     Poll::Pending => break,
                     Poll::Ready(Some(outgoing)) => outgoing,
                     Poll::Ready(None) => {
-                        *slot = ResponseSlot::Close("a reply was abandoned".to_owned());
+                        *slot = ResponseSlot::Close("a response was abandoned".to_owned());
                         self.closing = true;
                         break;
                     }
@@ -469,9 +470,11 @@ impl<S: Service> Connection<S> {
     fn slow_close_reason(&self, now: Instant) -> Option<&'static str> {
         let is_over = |until: Option<Instant>| until.is_some_and(|until| until <= now);
         if is_over(self.input.memory_hold_deadline()) && self.input.is_memory_contended() {
-            return Some("a request came too slowly while others waited for its memory (queued.max.request.bytes)");
+            return Some(
+                "a request arrived too slowly while other connections were waiting for memory (queued.max.request.bytes)",
+            );
         }
-        let reason = "its answers were not read while those of all took as much memory as requests may (queued.max.request.bytes)";
+        let reason = "the client did not read its responses while unsent responses were at the memory limit (queued.max.request.bytes)";
         (is_over(self.peer_read_deadline()) && self.unsent_reservation.is_exhausted()).then_some(reason)
     }
 

@@ -220,8 +220,8 @@ impl Acceptor {
         let Some(slot) = self.options.quotas.admit(remote).await else {
             self.options.observer.connection_refused(&self.options.name);
             self.warn_rate_limited(&format!(
-                "closed a connection from {remote}: its address has max.connections.per.ip open already, or has begun more \
-                 than its quota connection_creation_rate"
+                "closed a connection from {remote}: its address has reached max.connections.per.ip or exceeded its \
+                 connection_creation_rate quota"
             ));
             return Ok(());
         };
@@ -367,7 +367,7 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        tracing::error!(%error, "a connection's task broke an invariant (panicked); closed the connection");
+        tracing::error!(%error, "a connection task panicked; closed the connection");
     }
 }
 

@@ -27,7 +27,7 @@ type WaitQueuePosition = (bool, u64);
 pub struct RequestMemory {
     limit: usize,
     state: Mutex<State>,
-    /// A copy of `state.waiting.len()` that can be read without the lock.
+    /// The length of the wait queue, duplicated here so that it can be read without the lock.
     waiter_count: AtomicUsize,
 }
 
@@ -36,7 +36,7 @@ struct State {
     used_bytes: usize,
     /// Number of connections that hold memory and are not waiting for more.
     active: usize,
-    waiter_count: BTreeMap<WaitQueuePosition, Waker>,
+    waiters: BTreeMap<WaitQueuePosition, Waker>,
     next_waiter_seq: u64,
 }
 
@@ -60,8 +60,8 @@ impl RequestMemory {
     }
 
     fn wake_first_waiter(&self, state: &State) {
-        self.waiter_count.store(state.waiter_count.len(), Ordering::Relaxed);
-        if let Some(first) = state.waiter_count.values().next() {
+        self.waiter_count.store(state.waiters.len(), Ordering::Relaxed);
+        if let Some(first) = state.waiters.values().next() {
             first.wake_by_ref();
         }
     }
@@ -118,7 +118,7 @@ impl RequestReservation {
         let more = bytes - self.bytes;
         let state = &mut *memory.state.lock();
         let position = self.queue_position.unwrap_or((frame > SMALL_FRAME_BYTES, state.next_waiter_seq));
-        let is_first = state.waiter_count.keys().next().is_none_or(|first| position <= *first);
+        let is_first = state.waiters.keys().next().is_none_or(|first| position <= *first);
         if self.may_exceed_limit || (is_first && state.used_bytes.saturating_add(more) <= memory.limit) {
             self.acquire(&memory, state, more);
             return ReserveOutcome::Granted;
@@ -129,13 +129,13 @@ impl RequestReservation {
             state.active -= usize::from(self.bytes > 0);
             self.queue_position = Some(position);
         }
-        state.waiter_count.insert(position, cx.waker().clone());
+        state.waiters.insert(position, cx.waker().clone());
         if state.active > 0 {
-            memory.waiter_count.store(state.waiter_count.len(), Ordering::Relaxed);
+            memory.waiter_count.store(state.waiters.len(), Ordering::Relaxed);
             return ReserveOutcome::Unavailable;
         }
-        // All connections that hold memory wait, so none would ever release any.
-        if state.waiter_count.keys().next() == Some(&position) {
+        // All connections that hold memory are waiting, so none would ever release any.
+        if state.waiters.keys().next() == Some(&position) {
             self.may_exceed_limit = true;
             self.acquire(&memory, state, more);
             return ReserveOutcome::Granted;
@@ -146,7 +146,7 @@ impl RequestReservation {
 
     fn acquire(&mut self, memory: &RequestMemory, state: &mut State, more: usize) {
         if let Some(position) = self.queue_position.take() {
-            state.waiter_count.remove(&position);
+            state.waiters.remove(&position);
             state.active += 1;
         } else {
             state.active += usize::from(self.bytes == 0);
@@ -176,7 +176,7 @@ impl Drop for RequestReservation {
     fn drop(&mut self) {
         if let (Some(memory), Some(position)) = (&self.memory, self.queue_position) {
             let state = &mut *memory.state.lock();
-            state.waiter_count.remove(&position);
+            state.waiters.remove(&position);
             // Count it as active again, since `shrink` below releases its memory.
             state.active += usize::from(self.bytes > 0);
             self.queue_position = None;

@@ -191,7 +191,7 @@ pub enum ApiKey {
 }
 
 impl ApiKey {
-    /// Every API, in the order of the keys.
+    /// All APIs, ordered by API key.
     pub const ALL: &'static [ApiKey] = &[
         ApiKey::Produce,
         ApiKey::Fetch,
@@ -286,7 +286,7 @@ impl ApiKey {
         ApiKey::UnregisterController,
     ];
 
-    /// The API with this key; `None` when Kafka 4.4 has none.
+    /// Returns the API with this key, or `None` if Kafka 4.4 does not define it.
     #[must_use]
     pub const fn from_code(code: i16) -> Option<ApiKey> {
         match code {
@@ -385,13 +385,13 @@ impl ApiKey {
         }
     }
 
-    /// The key that travels on the wire.
+    /// Returns the numeric API key used on the wire.
     #[must_use]
     pub const fn code(self) -> i16 {
         self as i16
     }
 
-    /// What is fixed about the API.
+    /// Returns the static properties of this API.
     #[must_use]
     const fn row(self) -> Row {
         match self {
@@ -1308,58 +1308,58 @@ impl ApiKey {
         }
     }
 
-    /// Kafka's name of the API, such as `Fetch`.
+    /// Returns Kafka's name for the API, such as `Fetch`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.row().name
     }
 
-    /// The versions that may be advertised; `None` when none is stable. (Produce must be advertised from 0,
-    /// KAFKA-18659, though 0 to 2 are not served: that is for the ApiVersions answer to do.)
+    /// Returns the versions to advertise, or `None` if none is stable. (Produce must be advertised from 0,
+    /// KAFKA-18659, though 0 to 2 are not supported; the ApiVersions handler does that.)
     #[must_use]
     pub fn stable_versions(self) -> Option<RangeInclusive<i16>> {
         let row = self.row();
         (row.low <= row.high).then_some(row.low..=row.high)
     }
 
-    /// Whether brokers serve it.
+    /// Returns whether brokers handle this API.
     #[must_use]
     pub const fn on_broker(self) -> bool {
         self.row().broker
     }
 
-    /// Whether controllers serve it.
+    /// Returns whether controllers handle this API.
     #[must_use]
     pub const fn on_controller(self) -> bool {
         self.row().controller
     }
 
-    /// Whether a broker forwards it to the active controller.
+    /// Returns whether brokers forward this API to the active controller.
     #[must_use]
     pub const fn forwardable(self) -> bool {
         self.row().forwardable
     }
 
-    /// Whether it needs ClusterAction on the cluster.
+    /// Returns whether this API requires ClusterAction on the cluster.
     #[must_use]
     pub const fn cluster_action(self) -> bool {
         self.row().cluster_action
     }
 
-    /// Whether this version uses compact forms and tagged fields (KIP-482).
+    /// Returns whether this version uses compact encodings and tagged fields (KIP-482).
     #[must_use]
     pub const fn is_flexible(self, version: i16) -> bool {
         version >= self.row().flexible
     }
 
-    /// The version of the request header: 2 when flexible, else 1.
+    /// Returns the request header version: 2 if flexible, otherwise 1.
     #[must_use]
     pub const fn request_header_version(self, version: i16) -> i16 {
         if self.is_flexible(version) { 2 } else { 1 }
     }
 
-    /// The version of the response header: 1 when flexible, else 0; always 0 for ApiVersions, whose client may not know
-    /// better.
+    /// Returns the response header version: 1 if flexible, otherwise 0; always 0 for ApiVersions, because the
+    /// client may not know the broker's versions yet.
     #[must_use]
     pub const fn response_header_version(self, version: i16) -> i16 {
         if self.is_flexible(version) && !matches!(self, ApiKey::ApiVersions) { 1 } else { 0 }

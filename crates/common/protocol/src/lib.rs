@@ -5,6 +5,7 @@
 //! semantics or authorization.
 
 mod api_key;
+pub mod consumer_protocol;
 pub mod extension;
 pub mod frame;
 pub mod messages;

@@ -111,7 +111,7 @@ impl BatchBuilder {
             put_bytes(&mut self.records, Some(header.key.as_bytes()));
             put_bytes(&mut self.records, header.value);
         }
-        self.count = self.count.checked_add(1).expect("a batch holds fewer than 2^31 records");
+        self.count = self.count.checked_add(1).expect("a batch should hold fewer than 2^31 records");
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         delta
     }

@@ -17,7 +17,7 @@ pub(crate) fn crc32c_concat(first: &[u8], second: &[u8]) -> u32 {
 }
 
 fn to_u32(sum: u64) -> u32 {
-    u32::try_from(sum).expect("a 32-bit checksum has 32 bits")
+    u32::try_from(sum).expect("a CRC-32C should fit in 32 bits")
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub(crate) mod attribute {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The input is shorter than the batch or its header.
-    #[error("a batch of {needed} bytes is cut off after {available}")]
+    #[error("truncated batch: need {needed} bytes, but only {available} are available")]
     Truncated {
         /// Bytes required, as far as known.
         needed: usize,
@@ -36,7 +36,7 @@ pub enum BatchError {
         available: usize,
     },
     /// The length field is invalid.
-    #[error("{0} is no length of a batch")]
+    #[error("invalid batch length {0}")]
     InvalidLength(i32),
     /// The message format is 0 or 1 (before Kafka 0.11) or unknown.
     #[error("message format {0} is not supported, only 2 is")]
@@ -109,7 +109,7 @@ impl BatchHeader {
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let short = BatchError::Truncated { needed: BATCH_OVERHEAD, available: bytes.len() };
         let Some(length) = bytes.get(8..12) else { return Err(short) };
-        let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
+        let length = i32::from_be_bytes(length.try_into().expect("the slice should be 4 bytes"));
         // The magic byte is at the same position in every format, so check it first.
         let Some(&magic) = bytes.get(16) else { return Err(short) };
         if magic != MAGIC {
@@ -122,9 +122,9 @@ impl BatchHeader {
     }
 
     fn from_header_bytes(h: &[u8; BATCH_OVERHEAD], size: usize) -> BatchHeader {
-        let i64_at = |at: usize| i64::from_be_bytes(h[at..at + 8].try_into().expect("eight bytes"));
-        let i32_at = |at: usize| i32::from_be_bytes(h[at..at + 4].try_into().expect("four bytes"));
-        let i16_at = |at: usize| i16::from_be_bytes(h[at..at + 2].try_into().expect("two bytes"));
+        let i64_at = |at: usize| i64::from_be_bytes(h[at..at + 8].try_into().expect("the slice should be 8 bytes"));
+        let i32_at = |at: usize| i32::from_be_bytes(h[at..at + 4].try_into().expect("the slice should be 4 bytes"));
+        let i16_at = |at: usize| i16::from_be_bytes(h[at..at + 2].try_into().expect("the slice should be 2 bytes"));
         BatchHeader {
             base_offset: Offset(i64_at(0)),
             size,
@@ -145,7 +145,7 @@ impl BatchHeader {
     #[must_use]
     pub fn to_bytes(&self) -> [u8; BATCH_OVERHEAD] {
         let mut h = [0; BATCH_OVERHEAD];
-        let length = i32::try_from(self.size - LOG_OVERHEAD).expect("a batch is smaller than 2 GiB");
+        let length = i32::try_from(self.size - LOG_OVERHEAD).expect("a batch should be smaller than 2 GiB");
         h[0..8].copy_from_slice(&self.base_offset.0.to_be_bytes());
         h[8..12].copy_from_slice(&length.to_be_bytes());
         h[12..16].copy_from_slice(&self.leader_epoch.0.to_be_bytes());

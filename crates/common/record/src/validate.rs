@@ -295,7 +295,7 @@ fn malformed((index, scan_error): (i32, RecordScanError)) -> BatchRejection {
         RecordScanError::Malformed(reason) => BatchError::Record { index, reason }.into(),
         RecordScanError::Compression(error) => error.into(),
         RecordScanError::RecordTooLarge(len) => {
-            BatchRejection::invalid(format!("record {index} of {len} bytes is over max.decompressed.message.bytes"))
+            BatchRejection::invalid(format!("record {index} of {len} bytes exceeds max.decompressed.message.bytes"))
         }
     }
 }

@@ -44,7 +44,7 @@ catalog! {
     "thalweg_produced_records_total" Counter None, "Records appended for producers.";
     "thalweg_fetched_bytes_total" Counter None, "Bytes of record batches sent to consumers.";
     "thalweg_commits_total" Counter None, "Group commits (batched disk syncs).";
-    "thalweg_commit_seconds" Histogram None, "Duration of a group commit.";
+    "thalweg_commit_seconds" Histogram None, "Duration of a group commit (batched disk sync).";
     "thalweg_partitions" Gauge None, "Partitions on this node.";
     "thalweg_log_size_bytes" Gauge None, "Total size of all logs in bytes.";
     "thalweg_offline_log_dirs" Gauge None, "Log directories that are offline after a failure.";
@@ -81,7 +81,7 @@ catalog! {
     "thalweg_share_groups" Gauge Some("state"), "Groups using the share protocol that this node coordinates, by state.";
     "thalweg_group_offsets" Gauge None, "Committed offsets of the groups that this node coordinates.";
     "thalweg_group_rebalances_total" Counter Some("type"), "Rebalances, by group type: generations assigned by a group leader, or new epochs.";
-    "thalweg_offset_commits_total" Counter None, "Offsets that groups have committed.";
+    "thalweg_offset_commits_total" Counter None, "Offset commits by groups.";
     "thalweg_offset_expirations_total" Counter None, "Committed offsets removed because their retention period expired.";
     "thalweg_offset_deletions_total" Counter None, "Committed offsets deleted by OffsetDelete, or with their group by DeleteGroups.";
     "thalweg_group_coordinator_partitions" Gauge Some("state"), "Partitions of __consumer_offsets that this node coordinates, by state.";

@@ -142,7 +142,10 @@ impl PrometheusWriter {
         name: &str,
         series: impl IntoIterator<Item = ([&'v dyn Display; N], impl Display)>,
     ) {
-        let row = EXPORTED.iter().find(|row| row.name == name).unwrap_or_else(|| panic!("{name} is not in the table"));
+        let row = EXPORTED
+            .iter()
+            .find(|row| row.name == name)
+            .unwrap_or_else(|| panic!("{name} is not in the table of exported metrics"));
         let mut series = series.into_iter().peekable();
         if series.peek().is_some() && self.remaining_series > 0 && self.last_metric != row.name {
             write_metric_header(&mut self.text, row.name, row.kind, row.help);

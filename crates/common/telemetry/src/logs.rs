@@ -99,7 +99,7 @@ impl LogLevels {
             "trace" => LevelFilter::TRACE,
             _ => {
                 return Err(format!(
-                    "`{}` is no log level: use off, error, warn, info, debug or trace",
+                    "`{}` is not a valid log level: use off, error, warn, info, debug or trace",
                     sanitize(level)
                 )
                 .into());
@@ -124,7 +124,7 @@ impl LogLevels {
     /// Fails if the logger is unknown or is `root`, which always has a level.
     pub fn unset(&mut self, logger: &str) -> Result<(), ConfigError> {
         if logger == ROOT_LOGGER {
-            return Err("the root logger cannot be without a level: set it to another one".into());
+            return Err("the root logger must have a level: set a different level instead of removing it".into());
         }
         check_logger(logger)?;
         self.overrides.remove(logger);
@@ -172,12 +172,8 @@ fn check_logger(logger: &str) -> Result<(), ConfigError> {
     if logger == ROOT_LOGGER || LOGGERS.contains(&first) {
         return Ok(());
     }
-    Err(format!(
-        "there is no logger `{}`: use root, {}, or a module in one of them",
-        sanitize(logger),
-        LOGGERS.join(", ")
-    )
-    .into())
+    Err(format!("unknown logger `{}`: use root, {}, or a module in one of them", sanitize(logger), LOGGERS.join(", "))
+        .into())
 }
 
 /// Returns Kafka's name for `level`.
@@ -222,12 +218,13 @@ pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
         && let Some(log) = LOG.get()
         && let Err(error) = log.reload(levels.filter())
     {
-        tracing::error!(%error, "the levels of the log cannot be changed");
+        tracing::error!(%error, "failed to change the log levels");
     }
     done
 }
 
-/// Sanitizes untrusted text for display: truncates it to 64 characters and escapes it (S15).
+/// Sanitizes untrusted text for display: truncates it to 64 characters and escapes it (S15 in
+/// `docs/internals/attacks.md`).
 #[must_use]
 pub fn sanitize(text: &str) -> String {
     text.chars().take(64).flat_map(char::escape_debug).collect()
@@ -258,15 +255,15 @@ mod tests {
 
     #[test]
     fn unknown_level_or_logger_is_an_error() {
-        let reason = |text: &str| text.parse::<LogLevels>().expect_err("it is wrong");
-        assert!(reason("loud").contains("`loud` is no log level"));
-        assert!(reason("sevrer=debug").contains("there is no logger `sevrer`: use root, thalweg"));
+        let reason = |text: &str| text.parse::<LogLevels>().expect_err("the log levels should be rejected");
+        assert!(reason("loud").contains("`loud` is not a valid log level"));
+        assert!(reason("sevrer=debug").contains("unknown logger `sevrer`: use root, thalweg"));
         assert!(LogLevels::default().unset("root").is_err());
     }
 
     #[test]
     fn state_dump_is_logged_at_any_level() {
-        let filter = "off".parse::<LogLevels>().expect("a level").filter();
+        let filter = "off".parse::<LogLevels>().expect("the level should parse").filter();
         assert!(filter.would_enable("state", &tracing::Level::INFO));
         assert!(!filter.would_enable("thalweg_server", &tracing::Level::ERROR));
     }
@@ -275,14 +272,20 @@ mod tests {
     #[test]
     fn every_crate_that_logs_is_a_logger() {
         let children = |dir: &Path| -> Vec<PathBuf> {
-            std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").path()).collect()
+            std::fs::read_dir(dir)
+                .expect("the directory should be readable")
+                .map(|entry| entry.expect("the directory entry should be readable").path())
+                .collect()
         };
         let groups = children(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
         let mut logging = Vec::new();
         for dir in groups.iter().flat_map(|group| children(group)) {
-            let manifest = std::fs::read_to_string(dir.join("Cargo.toml")).expect("a manifest");
+            let manifest = std::fs::read_to_string(dir.join("Cargo.toml")).expect("the manifest should be readable");
             if manifest.lines().any(|line| line.starts_with("tracing.")) {
-                let name = manifest.lines().find_map(|line| line.strip_prefix("name = ")).expect("a package name");
+                let name = manifest
+                    .lines()
+                    .find_map(|line| line.strip_prefix("name = "))
+                    .expect("the manifest should have a package name");
                 logging.push(name.trim_matches('"').replace('-', "_"));
             }
         }

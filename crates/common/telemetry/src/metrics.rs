@@ -435,7 +435,7 @@ mod tests {
         let text = metrics.render(&|key| (key == 3).then_some("Metadata"));
         for row in CATALOG {
             let is_rendered = text.lines().any(|line| line.starts_with(row.name) && !line.ends_with(" 0"));
-            assert!(is_rendered, "{} is not shown:\n{text}", row.name);
+            assert!(is_rendered, "{} was not rendered:\n{text}", row.name);
         }
         assert!(text.contains("thalweg_request_seconds_bucket{api=\"Metadata\",le=\"0.0001\"} 1"), "{text}");
         assert!(text.contains("thalweg_commit_seconds_bucket{le=\"5\"} 0"), "{text}");

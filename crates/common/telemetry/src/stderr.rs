@@ -99,14 +99,14 @@ mod tests {
         let thread = std::thread::Builder::new().spawn(move || {
             enable_nonblocking_logging();
             for line in [&b"first\n"[..], &vec![b'x'; QUEUE_BYTES_MAX]] {
-                LogWriter.write_all(line).expect("the line is queued or dropped");
+                LogWriter.write_all(line).expect("the line should be queued or dropped");
             }
-            done.send(()).expect("the test waits");
+            done.send(()).expect("the test should still be waiting");
         });
-        thread.expect("a thread");
-        is_done.recv_timeout(std::time::Duration::from_secs(60)).expect("the thread does not block");
+        thread.expect("the thread should spawn");
+        is_done.recv_timeout(std::time::Duration::from_secs(60)).expect("the thread should not block");
         let mut written = Vec::new();
-        write_queued(&mut written).expect("a vector accepts everything");
+        write_queued(&mut written).expect("writing to a Vec cannot fail");
         assert_eq!(written, b"first\n1 log lines were dropped because standard error was blocked\n");
     }
 }

@@ -62,7 +62,7 @@ impl Offset {
     /// Panics on int64 overflow. No log is that long, so the offset must be corrupt.
     #[must_use]
     pub const fn plus(self, by: i64) -> Offset {
-        Offset(self.0.checked_add(by).expect("offset overflow: the number is corrupt"))
+        Offset(self.0.checked_add(by).expect("offset overflow: the offset is corrupt"))
     }
 }
 

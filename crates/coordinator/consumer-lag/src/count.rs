@@ -155,7 +155,11 @@ mod tests {
         // A `read_uncommitted` consumer has advanced past the last stable offset.
         assert_eq!(lag_counts(count(Some(35), &open, None, 0)), (Some(0), 0, 5));
         assert_eq!(lag_counts(count(None, &LOG, Some(&exact_records(100)), 0)), (Some(100), 0, 0));
-        assert_eq!(lag_counts(count(Some(0), &LOG, Some(&exact_records(100)), 30)), (Some(70), 0, 0), "a share group");
+        assert_eq!(
+            lag_counts(count(Some(0), &LOG, Some(&exact_records(100)), 30)),
+            (Some(70), 0, 0),
+            "a share group's completed records should not count as lag"
+        );
     }
 
     #[test]
@@ -177,7 +181,11 @@ mod tests {
     fn time_lag_is_age_of_first_unread_record() {
         let behind = count(Some(40), &LOG, Some(&exact_records(60)), 0);
         assert_eq!(behind.time_lag_ms(Timestamp(1_005)), Some(1_000));
-        assert_eq!(behind.time_lag_ms(Timestamp(1)), Some(0), "the producer's clock is ahead");
+        assert_eq!(
+            behind.time_lag_ms(Timestamp(1)),
+            Some(0),
+            "time lag should be 0 when the producer's clock is ahead"
+        );
         assert_eq!(count(Some(100), &LOG, None, 0).time_lag_ms(Timestamp(9)), Some(0));
         assert_eq!(count(Some(40), &LOG, None, 0).time_lag_ms(Timestamp(9)), None);
         assert_eq!(Count::UNREACHABLE.time_lag_ms(Timestamp(9)), None);

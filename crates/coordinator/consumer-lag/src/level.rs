@@ -16,7 +16,7 @@ pub(crate) fn quantize(number: Option<u64>) -> u16 {
         let shift = number.ilog2() - STEP_BITS;
         STEPS_PER_POWER_OF_TWO * (u64::from(shift) + 1) + (number >> shift) - STEPS_PER_POWER_OF_TWO
     };
-    u16::try_from(level + 1).expect("64 steps of 59 powers are fewer than 65,536")
+    u16::try_from(level + 1).expect("64 steps for each of 59 powers of two should fit in a u16")
 }
 
 /// Returns the midpoint of a level's range, or `None` for level 0.
@@ -105,10 +105,10 @@ mod tests {
         for shift in 0..64_u32 {
             for low in [0_u64, 1, 37, 63, 12_345] {
                 let exact = (1_u64 << shift).saturating_add(low << shift.saturating_sub(7));
-                let found = dequantize(quantize(Some(exact))).expect("a number");
+                let found = dequantize(quantize(Some(exact))).expect("the level should map back to a number");
                 assert!(found.abs_diff(exact) as f64 <= exact as f64 / 100.0, "{exact}: {found}");
             }
-            assert!(quantize(Some(1 << shift)) > last, "in order");
+            assert!(quantize(Some(1 << shift)) > last, "levels should preserve order");
             last = quantize(Some(1 << shift));
         }
         assert_eq!(
@@ -134,7 +134,7 @@ mod tests {
             // Truncation is detected.
             assert_eq!(read(&mut &bytes[..bytes.len() - 1], &mut found), None);
         }
-        assert_eq!(read(&mut &[0, 0][..], &mut [0; 3]), None, "a run of none goes nowhere");
-        assert_eq!(read(&mut &[0, 4][..], &mut [0; 3]), None, "more than there is room for");
+        assert_eq!(read(&mut &[0, 0][..], &mut [0; 3]), None, "a run of length 0 should be rejected");
+        assert_eq!(read(&mut &[0, 4][..], &mut [0; 3]), None, "a run longer than the output should be rejected");
     }
 }

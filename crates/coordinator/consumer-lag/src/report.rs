@@ -141,7 +141,7 @@ mod tests {
     const LOG: Log = Log { start: 0, stable_end: 100, end: 100 };
 
     fn lag_from(committed: i64) -> Count {
-        let records = u64::try_from(100 - committed).expect("before the end");
+        let records = u64::try_from(100 - committed).expect("the committed offset should not be past the log end");
         count(
             Some(committed),
             &LOG,
@@ -181,9 +181,9 @@ mod tests {
         let topics =
             [("rides", 40), ("secret", 10)].map(|(topic, committed)| (topic.into(), vec![lag_from(committed)]));
         history.record_sample(Timestamp(60_000), &BTreeMap::from(topics));
-        let all = listed(&history, &|_| true).expect("a sample");
+        let all = listed(&history, &|_| true).expect("the history should have a sample");
         assert_eq!((all["records"].as_u64(), all["recent"]["records"][0].as_u64()), (Some(150), Some(150)));
-        let some = listed(&history, &|topic| topic == "rides").expect("a sample");
+        let some = listed(&history, &|topic| topic == "rides").expect("the history should have a sample");
         assert_eq!((some["records"].as_u64(), some["topics"].as_array().map(Vec::len)), (Some(60), Some(1)));
         assert!(some["recent"].is_null() && !some.to_string().contains("secret"));
     }

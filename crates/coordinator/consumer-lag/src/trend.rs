@@ -99,16 +99,18 @@ impl Trend {
     #[must_use]
     pub fn describe(&self) -> String {
         match self.direction {
-            TrendDirection::Unknown => "is not known for long enough to say more".to_owned(),
-            TrendDirection::CaughtUp => "has read everything".to_owned(),
-            TrendDirection::KeepingUp => "keeps up".to_owned(),
-            TrendDirection::CatchingUp { seconds } => format!("caught up in about {}", duration(seconds)),
-            TrendDirection::Steady => "stays as far behind as it is".to_owned(),
+            TrendDirection::Unknown => "has no trend yet".to_owned(),
+            TrendDirection::CaughtUp => "is caught up".to_owned(),
+            TrendDirection::KeepingUp => "is keeping up".to_owned(),
+            TrendDirection::CatchingUp { seconds } => format!("will catch up in about {}", duration(seconds)),
+            TrendDirection::Steady => "has a steady lag".to_owned(),
             TrendDirection::FallingBehind if self.seconds_per_minute >= 0.5 => {
-                format!("falls behind by {:.0} s a minute", self.seconds_per_minute)
+                format!("is falling behind by {:.0} s per minute", self.seconds_per_minute)
             }
-            TrendDirection::FallingBehind => format!("falls behind by {:.0} records a minute", self.records_per_minute),
-            TrendDirection::Stalled => "reads nothing".to_owned(),
+            TrendDirection::FallingBehind => {
+                format!("is falling behind by {:.0} records per minute", self.records_per_minute)
+            }
+            TrendDirection::Stalled => "is stalled".to_owned(),
         }
     }
 }
@@ -164,15 +166,19 @@ mod tests {
 
     #[test]
     fn trend_text_describes_each_direction() {
-        assert_eq!(trend_text((2_100, -100), (600, -10)), "caught up in about 12 minutes");
-        assert_eq!(trend_text((1_000, 50), (60, 3)), "falls behind by 3 s a minute");
-        assert_eq!(trend_text((1_000, 0), (60, 60)), "reads nothing");
-        assert_eq!(trend_text((1_000, 0), (60, 0)), "stays as far behind as it is");
-        assert_eq!(trend_text((0, 0), (0, 0)), "has read everything");
-        assert_eq!(trend_text((500, 10), (3, 0)), "keeps up");
-        assert_eq!(trend_text((500, 10), (-1, 0)), "falls behind by 10 records a minute", "without times");
+        assert_eq!(trend_text((2_100, -100), (600, -10)), "will catch up in about 12 minutes");
+        assert_eq!(trend_text((1_000, 50), (60, 3)), "is falling behind by 3 s per minute");
+        assert_eq!(trend_text((1_000, 0), (60, 60)), "is stalled");
+        assert_eq!(trend_text((1_000, 0), (60, 0)), "has a steady lag");
+        assert_eq!(trend_text((0, 0), (0, 0)), "is caught up");
+        assert_eq!(trend_text((500, 10), (3, 0)), "is keeping up");
+        assert_eq!(
+            trend_text((500, 10), (-1, 0)),
+            "is falling behind by 10 records per minute",
+            "without a time lag, the trend should use records"
+        );
         let two = [(0, LagMeasurement { records: Some(9), time_lag_ms: Some(99_000) }); 2];
-        assert_eq!(Trend::from_samples(two.into_iter()).describe(), "is not known for long enough to say more");
+        assert_eq!(Trend::from_samples(two.into_iter()).describe(), "has no trend yet");
     }
 
     #[test]

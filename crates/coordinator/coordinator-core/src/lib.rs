@@ -133,7 +133,7 @@ pub trait StateMachine {
 /// The records, responses, timers and actions that a decision produced. None of them has been executed yet.
 pub struct Effects<M: StateMachine + ?Sized> {
     pub(crate) changes: Vec<Change<M::Record>>,
-    /// The number of changes at the end of each part.
+    /// The number of changes at the end of each atomic part (see `end_atomic_part`).
     pub(crate) atomic_part_ends: Vec<usize>,
     pub(crate) replies: Vec<ReadyResponse<M::Reply>>,
     pub(crate) timers: Vec<(M::Timer, Monotonic)>,

@@ -19,7 +19,7 @@ pub trait TestDriver {
     /// Creates a machine with empty state.
     fn new_machine(&mut self) -> Self::Machine;
 
-    /// Makes a random request, whose response must go to `ticket`.
+    /// Makes a random request, whose response must be addressed to the request ID `ticket`.
     fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
@@ -99,7 +99,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
                 shard.tick(now);
                 assert!(
                     shard.next_deadline().is_none_or(|at| at > now.mono),
-                    "{}: a deadline is left behind",
+                    "{}: a due timer was not fired",
                     context()
                 );
             }
@@ -107,7 +107,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
                 append_all(&mut shard, &mut log);
                 let folded = replay(script, &log, now);
                 if let Err(reason) = script.check_same_state(shard.machine(), folded.machine()) {
-                    panic!("{}: the log tells another state: {reason}", context());
+                    panic!("{}: the replayed state differs from the live state: {reason}", context());
                 }
                 shard = folded;
                 open.clear();
@@ -121,8 +121,13 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
         for release in shard.take_ready_responses() {
             let decided = open.remove(&release.request_id);
             let decided =
-                decided.unwrap_or_else(|| panic!("{}: {:?} is answered twice", context(), release.request_id));
-            assert!(decided <= log.committed, "{}: {:?} is answered before its time", context(), release.request_id);
+                decided.unwrap_or_else(|| panic!("{}: {:?} got two responses", context(), release.request_id));
+            assert!(
+                decided <= log.committed,
+                "{}: {:?} got its response before the commit",
+                context(),
+                release.request_id
+            );
             script.on_response(release.request_id, release.reply);
         }
         shard.take_actions().into_iter().for_each(|action| script.on_action(action));
@@ -130,13 +135,13 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
 }
 
 fn offset(count: usize) -> Offset {
-    Offset(i64::try_from(count).expect("few records"))
+    Offset(i64::try_from(count).expect("the record count should fit in an i64"))
 }
 
 fn append_all<M: StateMachine>(shard: &mut Shard<M>, log: &mut Log<M::Record>) {
     while shard.staged() > 0 {
         shard.on_high_watermark(offset(log.entries.len()));
-        let batch = shard.take_batch().expect("what is staged can be taken when everything is committed");
+        let batch = shard.take_batch().expect("a staged batch should be available once everything is committed");
         log.append(batch);
         shard.on_appended(offset(log.entries.len()));
     }
@@ -158,7 +163,7 @@ fn replay<S: TestDriver>(
             (Some(record), BatchKind::Plain) => {
                 shard.load(record, RecordOrigin::Loaded { offset: offset(at), transaction: None });
             }
-            (None, _) => unreachable!("only a marker has no record"),
+            (None, _) => unreachable!("only a transaction marker has no record"),
         }
     }
     shard.open(now, offset(log.entries.len()), offset(log.entries.len()));

@@ -1,5 +1,5 @@
-//! The group coordinator. [`Groups`] holds all groups of one `__consumer_offsets` partition. It is a replicated state
-//! [`Machine`](coordinator_core::Machine) that uses Kafka's record formats.
+//! The group coordinator. [`Groups`] holds all groups of one `__consumer_offsets` partition. It is a replicated
+//! [`StateMachine`](coordinator_core::StateMachine) that uses Kafka's record formats.
 //!
 //! Invariants:
 //!
@@ -10,7 +10,6 @@
 //! This crate does no I/O and uses no threads or clocks.
 
 pub mod assignor;
-pub mod consumer_protocol;
 mod fetch;
 mod group_id;
 mod groups;

@@ -265,8 +265,11 @@ impl RebalanceHistories {
 }
 
 fn rebalance_json(rebalance: &Rebalance) -> serde_json::Value {
-    let events: Vec<_> =
-        rebalance.events.iter().map(|event| json!({"at_ms": event.timestamp.0, "description": event.description})).collect();
+    let events: Vec<_> = rebalance
+        .events
+        .iter()
+        .map(|event| json!({"at_ms": event.timestamp.0, "description": event.description}))
+        .collect();
     let moves: Vec<_> = rebalance
         .moves
         .iter()
@@ -307,9 +310,9 @@ mod tests {
             }
         }
         assert_eq!(histories.bytes, counted(&histories));
-        let newest = histories.rebalances("group-199").last().expect("the newest is kept");
+        let newest = histories.rebalances("group-199").last().expect("the newest rebalance should be retained");
         assert_eq!((newest.generation, newest.events.len(), newest.events_dropped), (39, EVENTS_MAX, 2));
-        assert_eq!(histories.rebalances("group-0").count(), 0, "the oldest went first");
+        assert_eq!(histories.rebalances("group-0").count(), 0, "the oldest rebalance should be evicted first");
         groups.iter().for_each(|group| histories.remove_group(group));
         assert_eq!((histories.bytes, histories.groups_by_sequence.len()), (0, 0));
     }
@@ -321,7 +324,7 @@ mod tests {
         let group = GroupId::from("g");
         (0..EVENTS_MAX).for_each(|_| histories.event(&group, NOW, "\u{e9}".repeat(1 << 20)));
         assert!(histories.bytes <= SHARD_BYTES_MAX, "{} bytes", histories.bytes);
-        let event = &histories.rebalances("g").last().expect("is kept").events[0];
+        let event = &histories.rebalances("g").last().expect("the rebalance should be retained").events[0];
         assert!(
             event.description.ends_with("\u{e9}..") && event.description.len() <= MAX_EVENT_TEXT_BYTES + 2,
             "{}",

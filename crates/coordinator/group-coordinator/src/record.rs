@@ -42,7 +42,7 @@ impl fmt::Display for RecordError {
         match self {
             RecordError::MissingType => f.write_str("the key is too short to contain a record type"),
             RecordError::UnknownType(kind) => write!(f, "records of type {kind} are not stored"),
-            RecordError::Corrupt { message, cause } => write!(f, "{message} cannot be read: {cause}"),
+            RecordError::Corrupt { message, cause } => write!(f, "failed to decode {message}: {cause}"),
         }
     }
 }
@@ -132,12 +132,12 @@ macro_rules! records {
 }
 
 fn len(body: &impl Encode, version: i16) -> usize {
-    body.encoded_len(version).expect("a record fits the version that it is written in")
+    body.encoded_len(version).expect("a record should encode in its version")
 }
 
 fn encode_with_prefix(prefix: i16, body: &impl Encode, version: i16) -> Vec<u8> {
     let mut writer = Writer { buf: prefix.to_be_bytes().to_vec(), ..Writer::default() };
-    body.encode(&mut writer, version).expect("a record fits the version that it is written in");
+    body.encode(&mut writer, version).expect("a record should encode in its version");
     writer.buf
 }
 

@@ -145,11 +145,11 @@ impl Harness {
         match self.take_reply(ticket) {
             Some(Ok(Reply::ConsumerHeartbeat(response))) => Ok(response),
             Some(Err(error)) => Err(error),
-            other => panic!("no answer to a heartbeat: {other:?}"),
+            other => panic!("expected a heartbeat response, got {other:?}"),
         }
     }
 
-    /// Runs a request and returns its ticket.
+    /// Runs a request and returns its ticket (the request ID used to take the response).
     pub(crate) fn send_request(
         &mut self,
         version: i16,
@@ -178,7 +178,7 @@ impl Harness {
         }
         for release in self.shard.take_ready_responses() {
             let again = self.replies.insert(release.request_id.0, release.reply);
-            assert!(again.is_none(), "{:?} is answered twice", release.request_id);
+            assert!(again.is_none(), "{:?} got two responses", release.request_id);
         }
     }
 
@@ -214,7 +214,7 @@ impl Harness {
         let mut shard = Shard::new(groups);
         for (at, record) in self.log.iter().enumerate() {
             let (key, value) = record.encode();
-            let record = Record::decode(&key, value.as_deref()).expect("what was written can be read");
+            let record = Record::decode(&key, value.as_deref()).expect("the encoded record should decode");
             let offset = Offset(i64::try_from(at).expect("few"));
             shard.load(&record, RecordOrigin::Loaded { offset, transaction: None });
         }
@@ -249,7 +249,7 @@ impl Harness {
     pub(crate) fn join_response(&mut self, ticket: u64) -> m::join_group_response::JoinGroupResponse<'static> {
         match self.take_reply(ticket) {
             Some(Ok(Reply::Join(response))) => response,
-            other => panic!("no answer to a join: {other:?}"),
+            other => panic!("expected a JoinGroup response, got {other:?}"),
         }
     }
 
@@ -273,7 +273,7 @@ impl Harness {
         let ticket = self.send_request(2, |groups, cx, effects| groups.leave(cx, &request, effects));
         match self.take_reply(ticket) {
             Some(Ok(Reply::Leave(response))) => code(response.error_code),
-            other => panic!("no answer to a leave: {other:?}"),
+            other => panic!("expected a LeaveGroup response, got {other:?}"),
         }
     }
 
@@ -297,7 +297,7 @@ impl Harness {
     pub(crate) fn sync_response(&mut self, ticket: u64) -> (ErrorCode, Vec<u8>) {
         match self.take_reply(ticket) {
             Some(Ok(Reply::Sync(response))) => (code(response.error_code), response.assignment.to_vec()),
-            other => panic!("no answer to a sync: {other:?}"),
+            other => panic!("expected a SyncGroup response, got {other:?}"),
         }
     }
 
@@ -312,7 +312,7 @@ impl Harness {
         let ticket = self.send_request(4, |groups, cx, effects| groups.heartbeat(cx, &request, effects));
         match self.take_reply(ticket) {
             Some(Ok(Reply::Heartbeat(response))) => code(response.error_code),
-            other => panic!("no answer to a heartbeat: {other:?}"),
+            other => panic!("expected a heartbeat response, got {other:?}"),
         }
     }
 
@@ -331,7 +331,7 @@ impl Harness {
         let ticket = self.send_request(5, |groups, cx, effects| groups.leave(cx, &request, effects));
         match self.take_reply(ticket) {
             Some(Ok(Reply::Leave(response))) => response.members.iter().map(|member| code(member.error_code)).collect(),
-            other => panic!("no answer to a leave: {other:?}"),
+            other => panic!("expected a LeaveGroup response, got {other:?}"),
         }
     }
 
@@ -385,7 +385,7 @@ impl Harness {
         match self.take_reply(ticket) {
             Some(Ok(Reply::OffsetCommit(response))) => code(response.topics[0].partitions[0].error_code),
             Some(Err(error)) => error.code,
-            other => panic!("no answer to a commit: {other:?}"),
+            other => panic!("expected an OffsetCommit response, got {other:?}"),
         }
     }
 
@@ -402,7 +402,7 @@ impl Harness {
         match self.take_reply(ticket) {
             Some(Ok(Reply::OffsetFetch(response))) => code(response.error_code),
             Some(Err(error)) => error.code,
-            other => panic!("no answer to a fetch of offsets: {other:?}"),
+            other => panic!("expected an OffsetFetch response, got {other:?}"),
         }
     }
 
@@ -411,7 +411,7 @@ impl Harness {
         let ticket = self.send_request(2, |groups, cx, effects| groups.delete(cx, &[group], effects));
         match self.take_reply(ticket) {
             Some(Ok(Reply::Delete(results))) => code(results[0].error_code),
-            other => panic!("no answer to a deletion: {other:?}"),
+            other => panic!("expected a DeleteGroups response, got {other:?}"),
         }
     }
 
@@ -424,7 +424,7 @@ impl Harness {
             self.send_request(1, |groups, cx, effects| groups.describe_consumer_groups(cx, &[group], false, effects));
         match self.take_reply(ticket) {
             Some(Ok(Reply::ConsumerDescribe(mut described))) => described.remove(0),
-            other => panic!("no answer to a ConsumerGroupDescribe: {other:?}"),
+            other => panic!("expected a ConsumerGroupDescribe response, got {other:?}"),
         }
     }
 
@@ -442,5 +442,5 @@ impl Harness {
 }
 
 pub(crate) fn code(code: i16) -> ErrorCode {
-    ErrorCode::from_code(code).expect("a code of Kafka")
+    ErrorCode::from_code(code).expect("the error code should be known")
 }

@@ -1,5 +1,5 @@
 //! The share coordinator. [`ShareStates`] holds the share-partition state stored in one partition of
-//! `__share_group_state`. It is a replicated state [`StateMachine`] that uses Kafka's record formats.
+//! `__share_group_state`. It is a replicated [`StateMachine`] that uses Kafka's record formats.
 //!
 //! Writes are incremental and may arrive late or twice: for each record the highest delivery count wins, and the start
 //! offset only advances. A write from before the last leader change or reset is fenced by its epoch.
@@ -110,7 +110,7 @@ pub struct ShareStates {
     settings: Settings,
     image: MetadataImage,
     states: BTreeMap<Key, State>,
-    /// Number of records in the log since the last rewrite.
+    /// Number of records in the log since all share-partitions were last snapshotted.
     records: u64,
 }
 
@@ -332,7 +332,7 @@ impl ShareStates {
     }
 }
 
-/// Minimum number of log records before a rewrite is worthwhile.
+/// Minimum number of log records before snapshotting all share-partitions is worthwhile.
 const MIN_RECORDS_TO_SNAPSHOT_ALL: u64 = 1_000;
 
 /// Rejects offsets that no log can reach. Sums and differences of the remaining ones cannot overflow.

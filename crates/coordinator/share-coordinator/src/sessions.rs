@@ -203,7 +203,7 @@ mod tests {
             Ok(vec![topic_partition(1), topic_partition(2)])
         );
         assert_eq!(code(sessions.count("g", "a", FINAL_EPOCH)), ErrorCode::None);
-        assert_eq!(sessions.close_on_connection("g", "a", 8), None, "another connection has it");
+        assert_eq!(sessions.close_on_connection("g", "a", 8), None, "another connection should not close the session");
         assert!(sessions.close_on_connection("g", "a", 7).is_some());
         assert!(!sessions.has_group("g"));
         assert_eq!(sessions.partitions, 0);

@@ -175,14 +175,14 @@ fn invalid_state(entry: &Entry, outcome: TransactionOutcome) -> ApiError {
     let operation = if outcome == TransactionOutcome::Commit { "commit" } else { "abort" };
     ApiError::new(
         ErrorCode::InvalidTxnState,
-        format!("there is nothing to {operation}: the transaction is {}", entry.state.name()),
+        format!("cannot {operation}: the transaction is in state {}", entry.state.name()),
     )
 }
 
 fn fenced(entry: &Entry, (id, epoch): Transaction) -> ApiError {
     let (current, newest) = entry.producer;
     let reason = format!(
-        "producer {id} with epoch {epoch} is fenced and cannot write any more: producer {current} has epoch {newest}"
+        "producer {id} with epoch {epoch} is fenced and can no longer write: the current producer is {current} with epoch {newest}"
     );
     ApiError::new(ErrorCode::ProducerFenced, reason)
 }

@@ -25,7 +25,7 @@ impl Transactions {
     pub fn init(&mut self, now: Now, ticket: PendingRequestId, init: Init, effects: &mut Effects<Transactions>) {
         if init.timeout_ms <= 0 || init.timeout_ms > self.settings.timeout_ms_max {
             let reason = format!(
-                "transaction.timeout.ms is {}, this broker allows 1 to {} (transaction.max.timeout.ms)",
+                "transaction.timeout.ms is {}, but this broker allows 1 to {} (transaction.max.timeout.ms)",
                 init.timeout_ms, self.settings.timeout_ms_max
             );
             effects.reply(ticket, Err(ApiError::new(ErrorCode::InvalidTransactionTimeout, reason)));
@@ -113,8 +113,8 @@ fn next(entry: &Entry, known: Option<Transaction>) -> Result<ProducerIdAction, A
         Ok(ProducerIdAction::KeepCurrent)
     } else {
         let reason = format!(
-            "producer {known_id} with epoch {known_epoch} was fenced by producer {id} with epoch {epoch}: another one \
-             started with the same transactional ID"
+            "producer {known_id} with epoch {known_epoch} was fenced by producer {id} with epoch {epoch}: another \
+             producer started with the same transactional ID"
         );
         Err(ApiError::new(ErrorCode::ProducerFenced, reason))
     }

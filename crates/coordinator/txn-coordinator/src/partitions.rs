@@ -38,7 +38,7 @@ impl Transactions {
         let has = |(topic, partition): &(Box<str>, i32)| is_open && entry.has(topic, *partition);
         let known: Vec<bool> = add.partitions.iter().map(has).collect();
         let codes = if add.verify_only {
-            // The client aborts, and begins anew.
+            // TRANSACTION_ABORTABLE makes the client abort the transaction and start a new one.
             let code = |known: &bool| if *known { ErrorCode::None } else { ErrorCode::TransactionAbortable };
             known.iter().map(code).collect()
         } else {
@@ -71,7 +71,7 @@ impl Transactions {
             let reason = format!("producer {producer_id} is not assigned to this transactional ID");
             return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
         };
-        // A producer ID's maximum epoch exists only to fence the previous one. No producer writes with it.
+        // A producer ID's maximum epoch exists only to fence the previous epoch. No producer writes with it.
         if entry.producer.1 != epoch || entry.state.is_prepared() {
             let reason = format!("the current epoch of producer {producer_id} is {}, not {epoch}", entry.producer.1);
             return Err(ApiError::new(ErrorCode::ProducerFenced, reason));

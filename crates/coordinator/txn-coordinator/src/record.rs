@@ -62,6 +62,6 @@ impl Record {
 
 fn encode_with_version(body: &impl Encode, version: i16) -> Vec<u8> {
     let mut writer = Writer { buf: version.to_be_bytes().to_vec(), ..Writer::default() };
-    body.encode(&mut writer, version).expect("a record fits the version that it is written in");
+    body.encode(&mut writer, version).expect("a record should encode in its version");
     writer.buf
 }

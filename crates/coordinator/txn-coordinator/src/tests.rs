@@ -63,7 +63,7 @@ impl TxnFixture {
         }
         for release in self.shard.take_ready_responses() {
             let again = self.replies.insert(release.request_id.0, release.reply);
-            assert!(again.is_none(), "{:?} is answered twice", release.request_id);
+            assert!(again.is_none(), "{:?} got two responses", release.request_id);
         }
         self.markers.extend(self.shard.take_actions());
     }
@@ -168,7 +168,9 @@ impl TxnFixture {
         let mut shard = Shard::new(Transactions::new(Settings::default(), self.version));
         for (at, record) in self.log.iter().enumerate() {
             let (key, value) = record.encode();
-            let record = crate::Record::decode(&key, value.as_deref()).expect("readable").expect("of this kind");
+            let record = crate::Record::decode(&key, value.as_deref())
+                .expect("readable")
+                .expect("the record type should be known");
             let offset = Offset(i64::try_from(at).expect("few"));
             shard.load(&record, RecordOrigin::Loaded { offset, transaction: None });
         }
@@ -199,7 +201,7 @@ fn each_end_bumps_the_epoch_and_writes_markers() {
         let all = partitions(&[("t", 0), ("t", 2), ("u", 0)]);
         let markers =
             Markers { id: "tx".into(), transaction: producer(1, epoch + 1), outcome, version: 2, partitions: all };
-        assert_eq!(world.markers, [markers], "the marker fences the epoch before");
+        assert_eq!(world.markers, [markers], "the marker should fence the previous epoch");
         world.ack_all_markers();
     }
     assert_eq!(world.state(), State::CompleteAbort);
@@ -212,13 +214,25 @@ fn delayed_end_txn_does_not_end_next_transaction() {
     let first = world.init("tx", None).unwrap();
     world.add(first, &[("t", 0)]).unwrap();
     let second = world.end(first, TransactionOutcome::Commit, 2).unwrap();
-    assert_eq!(world.end(first, TransactionOutcome::Commit, 2), Ok(second), "repeated while partitions are told");
+    assert_eq!(
+        world.end(first, TransactionOutcome::Commit, 2),
+        Ok(second),
+        "a retry should succeed while markers are being written"
+    );
     world.ack_all_markers();
-    assert_eq!(world.end(first, TransactionOutcome::Commit, 2), Ok(second), "repeated after that");
-    assert_eq!(world.end(first, TransactionOutcome::Abort, 2), Err(ErrorCode::InvalidTxnState), "it is committed");
+    assert_eq!(
+        world.end(first, TransactionOutcome::Commit, 2),
+        Ok(second),
+        "a retry should succeed after the markers are written"
+    );
+    assert_eq!(
+        world.end(first, TransactionOutcome::Abort, 2),
+        Err(ErrorCode::InvalidTxnState),
+        "aborting a committed transaction should fail"
+    );
     world.add(second, &[("t", 0)]).unwrap();
     for outcome in [TransactionOutcome::Commit, TransactionOutcome::Abort] {
-        assert_eq!(world.end(first, outcome, 2), Err(ErrorCode::ProducerFenced), "it comes too late");
+        assert_eq!(world.end(first, outcome, 2), Err(ErrorCode::ProducerFenced), "a delayed EndTxn should be fenced");
     }
     assert_eq!(world.state(), State::Ongoing);
 }
@@ -252,7 +266,7 @@ fn requests_wait_for_pending_markers() {
     world.end(second, TransactionOutcome::Abort, 2).unwrap();
     let early = world.start_add(producer(1, 2), &[("t", 1)], false);
     world.advance_time(1_000);
-    assert_eq!(world.error_codes(early), Err(ErrorCode::ConcurrentTransactions), "not for ever");
+    assert_eq!(world.error_codes(early), Err(ErrorCode::ConcurrentTransactions), "the wait should time out");
 }
 
 /// A client that aborts before sending anything ends a transaction that the coordinator does not know about.
@@ -279,7 +293,11 @@ fn abort_right_after_commit_waits_and_does_not_fence() {
         assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Ok(next), "repeated");
         world.ack_all_markers();
         assert_eq!(world.producer_from_reply(early), Ok(producer(next.0.0, next.1.0 + 1)));
-        assert_eq!(world.error_codes(added), Err(ErrorCode::ProducerFenced), "it belonged to what was aborted");
+        assert_eq!(
+            world.error_codes(added),
+            Err(ErrorCode::ProducerFenced),
+            "the request of the aborted transaction should be fenced"
+        );
         assert_eq!(world.state(), State::CompleteAbort);
     }
 }
@@ -291,7 +309,7 @@ fn new_producer_aborts_open_transaction() {
     world.add(old, &[("t", 0)]).unwrap();
     let coming = world.start_init("tx", None);
     assert_eq!((world.markers[0].transaction, world.markers[0].outcome), (producer(1, 1), TransactionOutcome::Abort));
-    assert!(world.take_reply(coming).is_none(), "the partitions have to be told first");
+    assert!(world.take_reply(coming).is_none(), "the response should wait for the markers");
     world.ack_all_markers();
     assert_eq!(world.producer_from_reply(coming), Ok(producer(1, 2)));
     assert_eq!(world.add(old, &[("t", 0)]), Err(ErrorCode::ProducerFenced));
@@ -320,8 +338,16 @@ fn timed_out_transaction_is_aborted_and_producer_recovers() {
             world.reload();
         }
         assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Err(ErrorCode::ProducerFenced));
-        assert_eq!(world.end(txn, TransactionOutcome::Abort, 2), Ok(producer(1, 1)), "as if it had aborted itself");
-        assert_eq!(world.init("tx", Some(txn)), Ok(producer(1, 1)), "the same for older clients (KIP-360)");
+        assert_eq!(
+            world.end(txn, TransactionOutcome::Abort, 2),
+            Ok(producer(1, 1)),
+            "the abort should succeed as if the producer had aborted first"
+        );
+        assert_eq!(
+            world.init("tx", Some(txn)),
+            Ok(producer(1, 1)),
+            "older clients should recover with InitProducerId (KIP-360)"
+        );
     }
 }
 
@@ -353,15 +379,15 @@ fn new_coordinator_resumes_writing_markers() {
     world.end(txn, TransactionOutcome::Commit, 2).unwrap();
     let markers = world.markers.remove(0);
     world.on_markers_written(&markers, &partitions(&[("t", 0)]), &partitions(&[("t", 1), ("u", 5)]));
-    assert!(world.markers.is_empty(), "not at once again");
+    assert!(world.markers.is_empty(), "failed markers should not be retried immediately");
     world.advance_time(20);
     assert_eq!(world.markers.remove(0).partitions, partitions(&[("t", 1), ("u", 5)]));
     world.reload();
-    assert_eq!(world.markers[0], markers, "nobody knows which were told");
+    assert_eq!(world.markers[0], markers, "all markers should be rewritten after a reload");
     world.ack_all_markers();
     assert_eq!(world.state(), State::CompleteCommit);
     world.on_markers_written(&markers, &markers.partitions, &Partitions::new());
-    assert_eq!(world.state(), State::CompleteCommit, "a late answer changes nothing");
+    assert_eq!(world.state(), State::CompleteCommit, "a late response should change nothing");
 }
 
 #[test]
@@ -377,7 +403,11 @@ fn epoch_exhaustion_assigns_new_producer_id() {
     assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)), "repeated");
     world.ack_all_markers();
     assert_eq!(world.end(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)), "repeated");
-    assert_eq!(world.init("tx", Some(txn)), Ok(producer(2, 0)), "repeated otherwise");
+    assert_eq!(
+        world.init("tx", Some(txn)),
+        Ok(producer(2, 0)),
+        "a retry with InitProducerId should return the same producer"
+    );
     world.add(producer(2, 0), &[("t", 0)]).unwrap();
 }
 

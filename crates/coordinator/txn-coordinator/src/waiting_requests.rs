@@ -71,7 +71,7 @@ impl Transactions {
 fn concurrent_txn_error() -> Result<TxnReply, ApiError> {
     Err(ApiError::new(
         ErrorCode::ConcurrentTransactions,
-        "the transaction before has not ended in all of its partitions yet",
+        "the previous transaction has not completed in all of its partitions yet",
     ))
 }
 

@@ -32,7 +32,7 @@ impl AutoCommitShard {
             self.shard.on_appended(Offset(self.end));
             self.shard.on_high_watermark(Offset(self.end));
         }
-        self.shard.take_ready_responses().pop().expect("answered").reply.expect("not refused")
+        self.shard.take_ready_responses().pop().expect("answered").reply.expect("the request should succeed")
     }
 }
 
@@ -54,5 +54,5 @@ fn open_transaction_uses_at_most_one_kilobyte() {
         log.send_request(|machine, ticket, effects| machine.add(NOW, ticket, add, effects));
     }
     let each = (counting_allocator::live_bytes() - before) / IDS;
-    assert!(each <= BYTES_MAX, "{each} bytes for each of {IDS} ids");
+    assert!(each <= BYTES_MAX, "{each} bytes for each of {IDS} IDs");
 }

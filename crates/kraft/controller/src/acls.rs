@@ -105,7 +105,7 @@ fn invalid_field_error([kind, pattern, operation, permission]: [i8; 4]) -> ApiEr
         (Permission::from_code(permission).is_none(), "permissionType", permission),
     ];
     let invalid = words.into_iter().find(|(is_invalid, ..)| *is_invalid);
-    let (_, field, code) = invalid.expect("an invalid ACL has at least one unknown code");
+    let (_, field, code) = invalid.expect("an invalid ACL should have at least one unknown code");
     let name = match code {
         1 => "ANY".to_owned(),
         2 => "MATCH".to_owned(),
@@ -197,7 +197,7 @@ mod tests {
             };
             let request = CreateAclsRequest { creations: vec![creation], ..CreateAclsRequest::default() };
             ErrorCode::from_code(controller.create_acls(&request).response.results[0].error_code)
-                .expect("a known error")
+                .expect("the error code should be known")
         };
         assert_eq!(add(31, "10.0.0.0/8"), ErrorCode::UnsupportedVersion);
         assert_eq!(add(32, "10.0.0.0/8"), ErrorCode::None);

@@ -174,8 +174,8 @@ impl Controller {
             return Ok(());
         }
         let reason = format!(
-            "broker {} does not support what the cluster has finalized: {}. Lower it with a broker that does: kafka-features.sh \
-             --bootstrap-server HOST:PORT downgrade{lowered}",
+            "broker {} does not support the cluster's finalized feature levels: {}. Downgrade them using a broker \
+             that supports them: kafka-features.sh --bootstrap-server HOST:PORT downgrade{lowered}",
             request.broker_id,
             beyond.join(", ")
         );

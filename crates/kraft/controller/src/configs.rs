@@ -159,7 +159,7 @@ impl Controller {
                 let row = row(kind, key).filter(|row| row.config_type == ConfigType::List).ok_or_else(|| {
                     ApiError::new(
                         ErrorCode::InvalidConfig,
-                        format!("Can't append to or subtract from {key}: it is no list."),
+                        format!("Can't append to or subtract from {key}: it is not a list."),
                     )
                 })?;
                 let default = row.default.unwrap_or_default().to_owned();
@@ -293,7 +293,7 @@ impl Controller {
                 if fits {
                     Ok(())
                 } else {
-                    Err(format!("{key} must be at most {max}, group.streams.max.standby.replicas").into())
+                    Err(format!("{key} must be at most {max} (group.streams.max.standby.replicas)").into())
                 }
             }
             _ => Ok(()),
@@ -455,7 +455,7 @@ fn check_update_modes(name: &str, values: &Values) -> Result<(), ApiError> {
     reject("dynamically", &|key| {
         STARTUP_ONLY_CONFIGS.contains(&key) || broker_config_def(key).is_none_or(|row| is_fixed(key, row))
     })?;
-    reject("but for one listener, as listener.name.NAME.CONFIG", &is_ssl_store_config)?;
+    reject("without a listener prefix (use listener.name.NAME.CONFIG)", &is_ssl_store_config)?;
     let is_one_brokers =
         |key: &str| is_of_listener(key) || broker_config_def(key).is_some_and(|row| row.update == Update::PerBroker);
     reject("at default cluster level", &|key| name.is_empty() && is_one_brokers(key))

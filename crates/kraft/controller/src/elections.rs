@@ -184,7 +184,7 @@ impl Controller {
 /// Builds the response for an unknown election type, which rejects the request and every listed partition.
 fn unknown_type(request: &ElectLeadersRequest<'_>) -> ElectLeadersResponse<'static> {
     let error_code = ErrorCode::InvalidRequest.code();
-    let reason = format!("{} is no type of election: 0 is preferred, 1 is unclean", request.election_type);
+    let reason = format!("unknown election type {}: use 0 for preferred or 1 for unclean", request.election_type);
     let error_result = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
         error_code,

@@ -32,9 +32,9 @@ pub(crate) struct InternalTopic {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Owner {
-    /// The brokers, which spread keys over the partitions.
+    /// The brokers own the topic and spread keys over its partitions.
     Brokers,
-    /// A service that needs exactly one partition. Deleting the topic resets the service.
+    /// A service owns the topic and needs exactly one partition. Deleting the topic resets the service.
     Service,
 }
 

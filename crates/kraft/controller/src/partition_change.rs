@@ -234,7 +234,7 @@ mod tests {
         assert_eq!((record.isr, record.leader), (Some(vec![1, 3]), -2));
         assert_eq!((next.leader_epoch, next.partition_epoch), (LeaderEpoch(4), 8));
         let (next, record) = change(&before, spec(1), |node| node != NodeId(1)).unwrap();
-        assert_eq!(record.leader, 3, "the first replica that can, not the first in sync");
+        assert_eq!(record.leader, 3, "the leader should be the first eligible replica, not the first ISR member");
         assert_eq!(next.leader_epoch, LeaderEpoch(5));
         assert_eq!(change(&before, PartitionChangeSpec::default(), |_| true), None);
     }
@@ -264,10 +264,14 @@ mod tests {
         assert_eq!((&none.elr, &none.isr), (&nodes(&[1, 2]), &vec![]));
 
         let back = || PartitionChangeSpec { min_isr: Some(2), ..PartitionChangeSpec::default() };
-        assert_eq!(change(&none, back(), |node| node == NodeId(3)), None, "it left before the others");
+        assert_eq!(
+            change(&none, back(), |node| node == NodeId(3)),
+            None,
+            "a replica that left the ISR before it fell below the minimum should not lead"
+        );
         let (led, record) = change(&none, back(), |node| node == NodeId(2)).unwrap();
         assert_eq!((led.leader, led.isr, led.elr, led.last_known_elr), (NodeId(2), nodes(&[2]), nodes(&[1]), vec![]));
-        assert_eq!(record.leader_recovery_state, -1, "nothing is lost");
+        assert_eq!(record.leader_recovery_state, -1, "the election should be clean");
 
         // After unclean shutdowns, only the last known leader may lead, and the election is marked as unclean.
         let lossy = |node| PartitionChangeSpec { unclean_shutdown: nodes(&[node]), ..back() };

@@ -48,7 +48,7 @@ fn replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Ve
     let mut in_rack = vec![0; ring.len()];
     let mut next = || {
         let best = (0..left.len()).min_by_key(|at| (in_rack[left[*at].0], left[*at].1.is_inactive));
-        let (rack, broker) = left.remove(best.expect("there are as many brokers as replicas"));
+        let (rack, broker) = left.remove(best.expect("there should be at least as many brokers as replicas"));
         in_rack[rack] += 1;
         broker.node
     };

@@ -106,8 +106,8 @@ fn check(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
-    // S37: a user with one of these names would be mistaken for the wildcard or anonymous principal. Kafka allows
-    // creating them.
+    // A user with one of these names would be mistaken for the wildcard or anonymous principal (S37 in
+    // `docs/internals/attacks.md`). Kafka allows creating them.
     if ["*", "ANONYMOUS"].contains(&user) {
         let reason = format!("{user} is a reserved name and cannot be used to log in: choose another name");
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, reason));
@@ -162,7 +162,7 @@ mod tests {
             AlterUserScramCredentialsRequest { deletions, upsertions, ..AlterUserScramCredentialsRequest::default() };
         let decision = controller.alter_scram_credentials(&request);
         decision.records.iter().for_each(|(record, _)| controller.apply(record));
-        let code = |code| ErrorCode::from_code(code).expect("a known error");
+        let code = |code| ErrorCode::from_code(code).expect("the error code should be known");
         decision.response.results.iter().map(|result| (result.user.to_string(), code(result.error_code))).collect()
     }
 
@@ -174,9 +174,9 @@ mod tests {
             alter_credentials(&mut controller, vec![], vec![upsertion("alice", 1, 4096)]),
             alice(ErrorCode::None)
         );
-        let credential = controller.image().scram_credential(1, "alice").expect("it was made");
+        let credential = controller.image().scram_credential(1, "alice").expect("the credential should exist");
         assert_eq!((credential.iterations, credential.stored_key.len()), (4096, 32));
-        assert_ne!(*credential.stored_key, b"salted"[..], "the log does not keep what a client logs in with");
+        assert_ne!(*credential.stored_key, b"salted"[..], "the log should not store the salted password");
         assert_eq!(
             alter_credentials(&mut controller, vec![deletion("alice", 2)], vec![]),
             alice(ErrorCode::ResourceNotFound)
@@ -210,7 +210,8 @@ mod tests {
         assert_eq!(controller.image().scram_credentials().count(), 0);
     }
 
-    /// S37: a user with one of these names would be mistaken for the wildcard or anonymous principal.
+    /// A user with one of these names would be mistaken for the wildcard or anonymous principal (S37 in
+    /// `docs/internals/attacks.md`).
     #[test]
     fn s37_reserved_user_names_are_rejected() {
         for name in ["*", "ANONYMOUS"] {

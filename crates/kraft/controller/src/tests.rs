@@ -67,7 +67,7 @@ impl ControllerFixture {
 
     fn commit<R>(&mut self, decision: ControllerResult<R>) -> R {
         for (record, version) in &decision.records {
-            record.encode_frame(*version).expect("records fit their version");
+            record.encode_frame(*version).expect("records should encode in their version");
             self.controller.apply(record);
         }
         self.log.extend(decision.records);
@@ -199,7 +199,7 @@ fn invalid_topics_are_rejected_with_kafka_error_codes() {
     assert_eq!(twice.iter().map(|(code, _)| *code).collect::<Vec<_>>(), [ErrorCode::InvalidRequest]);
     let before = rig.log.len();
     assert_eq!(rig.create_topics(vec![topic("v", 1, 1)], true)[0].0, ErrorCode::None);
-    assert_eq!(rig.log.len(), before, "validate-only leaves nothing");
+    assert_eq!(rig.log.len(), before, "validate-only should write no records");
 }
 
 #[test]
@@ -310,7 +310,11 @@ fn fenced_broker_loses_and_regains_leadership() {
         (leader(&rig).leader, leader(&rig).leader_epoch, leader(&rig).isr.clone()),
         (NodeId::NONE, LeaderEpoch(1), vec![NodeId(1)])
     );
-    assert_eq!(rig.create(topic("u", 1, 1)).0, ErrorCode::InvalidReplicationFactor, "no broker could lead it");
+    assert_eq!(
+        rig.create(topic("u", 1, 1)).0,
+        ErrorCode::InvalidReplicationFactor,
+        "creation should fail when no broker can lead"
+    );
     let decision = rig.controller.heartbeat(Monotonic(0).plus_millis(9_500), &heartbeat(1, 1, &[]), Offset(0)).unwrap();
     rig.commit(decision);
     assert_eq!((leader(&rig).leader, leader(&rig).leader_epoch), (NodeId(1), LeaderEpoch(2)));
@@ -332,7 +336,11 @@ fn broker_is_unfenced_from_catch_up_until_shutdown() {
     assert_eq!(send_heartbeat(69, false, false), (false, true, false));
     assert_eq!(send_heartbeat(70, true, false), (true, true, false));
     assert_eq!(send_heartbeat(70, false, false), (true, false, false));
-    assert_eq!(send_heartbeat(71, false, true), (true, false, false), "its partitions get other leaders first");
+    assert_eq!(
+        send_heartbeat(71, false, true),
+        (true, false, false),
+        "shutdown should wait until the partitions have new leaders"
+    );
     assert_eq!(send_heartbeat(71, false, true), (true, true, true));
 }
 
@@ -397,7 +405,7 @@ fn feature_level_updates_are_validated() {
     assert_eq!(update("share.version", 3, 1), invalid);
     assert_eq!(update("group.version", 1, 1), 0);
     assert_eq!(update("group.version", 2, 1), invalid);
-    assert_eq!(update("group.version", 0, 1), invalid, "it is no downgrade");
+    assert_eq!(update("group.version", 0, 1), invalid, "lowering the level should require a downgrade type");
     assert_eq!(update("group.version", 0, 2), 0);
 }
 
@@ -434,9 +442,13 @@ fn controller_registration_is_logged_from_3_7_iv0() {
     let raised = rig.controller.update_features(&raise(15, false), 2, 1);
     assert_eq!(raised.records, [level(15), (registration(7).into(), 0)]);
     rig.commit(raised);
-    assert_eq!(rig.controller.update_features(&raise(16, false), 2, 1).records, [level(16)], "it is there already");
+    assert_eq!(
+        rig.controller.update_features(&raise(16, false), 2, 1).records,
+        [level(16)],
+        "the registration should not be written again"
+    );
     assert_eq!(register(&mut rig, 7), []);
-    assert_eq!(register(&mut rig, 8), [(registration(8).into(), 0)], "a new start");
+    assert_eq!(register(&mut rig, 8), [(registration(8).into(), 0)], "a new incarnation should be registered");
 }
 
 #[test]
@@ -466,7 +478,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     let (id, partition) = (created.id(), created.partition(0).unwrap());
     // The value that an Apache Kafka 4.4.0 controller wrote.
     let open = partition.directory_of(NodeId(2)).to_string();
-    assert_eq!(open, "AAAAAAAAAAAAAAAAAAAAAQ", "with several the broker chooses");
+    assert_eq!(open, "AAAAAAAAAAAAAAAAAAAAAQ", "a broker with several log directories should choose one itself");
     let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);
     let assign = |rig: &ControllerFixture, broker_id, broker_epoch| {
         let partitions = |all: &[i32]| {
@@ -489,14 +501,14 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     let (decision, codes) = assign(&rig, 2, 50);
     assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::UnknownTopicId.code()]);
     assert_eq!(decision.records.len(), 1);
-    assert_eq!(decision.records[0].1, 2, "the version of PartitionChangeRecord at 4.4");
+    assert_eq!(decision.records[0].1, 2, "PartitionChangeRecord should have version 2 at metadata.version 4.4");
     rig.commit(decision);
     let partition = rig.controller.image().topics().by_id(id).unwrap().partition(0).unwrap().clone();
     assert_eq!(partition.directory_of(NodeId(1)), Uuid(5_001));
     assert_eq!(partition.directory_of(NodeId(2)), Uuid(6_002));
     assert_eq!((partition.leader, partition.leader_epoch), (leader, leader_epoch));
     assert!(rig.controller.image().offline_replicas(&partition).is_empty());
-    assert!(assign(&rig, 2, 50).0.records.is_empty(), "it is so already");
+    assert!(assign(&rig, 2, 50).0.records.is_empty(), "an unchanged assignment should write no records");
     // The broker restarts without the log directory.
     request.log_dirs = vec![Uuid(6_001)];
     request.incarnation_id = Uuid(2);

@@ -14,7 +14,8 @@ use protocol::messages::renew_delegation_token_response::RenewDelegationTokenRes
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode, Timestamp};
 
-/// Maximum number of tokens per requester. Every node keeps all tokens in memory, and any user can create them (S47).
+/// Maximum number of tokens per requester. Every node keeps all tokens in memory, and any user can create them (S47 in
+/// `docs/internals/attacks.md`).
 const TOKENS_MAX: usize = 10_000;
 /// The limit on the bytes of the owner's and renewers' names in one token.
 const PRINCIPAL_BYTES_MAX: usize = 2_048;
@@ -83,7 +84,8 @@ impl Controller {
             return Err(ErrorCode::UnsupportedVersion);
         }
         // Kafka also creates tokens for other principal types, so a token for `Group:admin` authenticates as
-        // `User:admin`. S37: a user with one of these names would be mistaken for the wildcard or anonymous principal.
+        // `User:admin`. A user with one of these names would be mistaken for the wildcard or anonymous principal (S37
+        // in `docs/internals/attacks.md`).
         let is_special_user = ["", "*", "ANONYMOUS"].contains(&owner.name);
         if owner.resource_type != USER
             || is_special_user

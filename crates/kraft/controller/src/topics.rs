@@ -338,10 +338,14 @@ impl Controller {
             }
             let twice = |reason: &'static str| ApiError::new(ErrorCode::InvalidRequest, reason);
             responses.push(match found {
-                _ if repeated => deletion_error_result(name.clone(), *id, twice("The topic is named twice.")),
-                Ok((topic, topic_id)) if twofold => {
-                    deletion_error_result(Some(topic), topic_id, twice("The topic is named by its name and by its id."))
+                _ if repeated => {
+                    deletion_error_result(name.clone(), *id, twice("The topic appears more than once in the request."))
                 }
+                Ok((topic, topic_id)) if twofold => deletion_error_result(
+                    Some(topic),
+                    topic_id,
+                    twice("The request specifies the topic both by name and by ID."),
+                ),
                 Ok(_) if !self.settings.delete_topic_enable => {
                     let code = if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
                     deletion_error_result(name.clone(), *id, ApiError::new(code, "Topic deletion is disabled."))
@@ -473,7 +477,7 @@ fn charge_budget(budget: &mut usize, partitions: i32) -> Result<(), ApiError> {
         }
         None => {
             let reason = format!(
-                "Excessively large number of partitions per request: at most {MAX_PARTITIONS_PER_REQUEST} are made at once."
+                "Excessively large number of partitions per request: at most {MAX_PARTITIONS_PER_REQUEST} can be created at once."
             );
             Err(ApiError::new(ErrorCode::PolicyViolation, reason))
         }

@@ -23,8 +23,8 @@ impl LoadedMetadata {
             return Ok(());
         }
         Err(format!(
-            "node {node} is a voter by its metadata, and process.roles lacks `controller`: start it as a controller \
-             once more, run `thalweg cluster remove-controller {node}`, and change its roles then"
+            "node {node} is a voter according to its metadata log, but process.roles lacks `controller`: start it as \
+             a controller again, run `thalweg cluster remove-controller {node}`, then change its roles"
         )
         .into())
     }
@@ -44,12 +44,12 @@ impl LoadedMetadata {
             return Ok(());
         }
         let remedy = match is_static {
-            true => "remove them again, and upgrade to a dynamic quorum",
-            false => "replace that line by controller.quorum.bootstrap.servers",
+            true => "remove the added voters and upgrade to a dynamic quorum",
+            false => "replace that setting with controller.quorum.bootstrap.servers",
         };
         Err(format!(
-            "controller.quorum.voters adds {new:?}, which could elect a leader without this node's metadata: {remedy}. \
-             `thalweg cluster add-controller` then adds one voter at a time"
+            "controller.quorum.voters adds {new:?}, which could elect a leader without this node's metadata: \
+             {remedy}. Then add one voter at a time with `thalweg cluster add-controller`"
         )
         .into())
     }

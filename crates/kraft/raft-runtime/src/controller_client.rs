@@ -69,7 +69,7 @@ pub struct ControllerClient {
 }
 
 impl ControllerClient {
-    /// Creates a link that uses this node's quorum.
+    /// Creates a client that uses this node's quorum.
     pub fn new(
         quorum: Arc<MetadataQuorum>,
         clock: Arc<dyn Clock>,
@@ -130,7 +130,7 @@ impl ControllerClient {
     /// Sends this broker's heartbeat to every other voter and ignores the responses. Keeps the session alive while this
     /// node is unsure which controller is active.
     pub fn broadcast_heartbeat(&self, version: i16, request: &BrokerHeartbeatRequest, timeout: Duration) {
-        let outbound = PeerRequest::new(request, version, timeout).expect("a heartbeat can be encoded in its version");
+        let outbound = PeerRequest::new(request, version, timeout).expect("a heartbeat should encode in its version");
         let status = self.quorum.status.load();
         let others = status.voters.iter().filter(|voter| voter.node != self.quorum.node);
         for address in others.filter_map(|voter| voter.address.as_ref()) {
@@ -141,7 +141,7 @@ impl ControllerClient {
     /// Records the arrival of a heartbeat, without waiting for the quorum's lock or for a commit.
     ///
     /// Returns the response if this node is the active controller and the heartbeat changes no metadata. Otherwise the
-    /// caller continues with [`ControllerClient::ask`].
+    /// caller continues with [`ControllerClient::submit_local`].
     #[must_use]
     pub fn receive_heartbeat(&self, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatResponse> {
         let image = self.quorum.committed_image();
@@ -225,11 +225,11 @@ impl ControllerClient {
         self.submit(inner, NODE, version, request, |_, _| ())
     }
 
-    /// Like [`ControllerClient::ask`], on behalf of a client. `see` receives the resulting records and the image before
-    /// they are applied.
+    /// Like [`ControllerClient::submit_local`], on behalf of a client. `see` receives the resulting records and the
+    /// image before they are applied.
     ///
     /// # Errors
-    /// See [`ControllerClient::ask`].
+    /// See [`ControllerClient::submit_local`].
     pub async fn submit_and_inspect<R: ControllerRequest>(
         &self,
         by: RequestCaller<'_>,
@@ -260,11 +260,11 @@ impl ControllerClient {
         Ok((reply, PendingResponse { commit_position, records }))
     }
 
-    /// Like [`ControllerClient::ask`], but syncs and publishes before returning. Used at startup and shutdown of a sole
-    /// voter, when nothing else is running.
+    /// Like [`ControllerClient::submit_local`], but syncs and publishes before returning. Used at startup and shutdown
+    /// of a sole voter, when nothing else is running.
     ///
     /// # Errors
-    /// See [`ControllerClient::ask`].
+    /// See [`ControllerClient::submit_local`].
     pub fn submit_and_sync<R: ControllerRequest>(
         &self,
         version: i16,
@@ -274,11 +274,11 @@ impl ControllerClient {
             .submit_and_sync(|controller, log_end| self.handle_request(controller, log_end, version, NODE, request))
     }
 
-    /// Like [`ControllerClient::submit_and_sync`], but shares the sync of the next request. The response is valid only after
-    /// that request has returned.
+    /// Like [`ControllerClient::submit_and_sync`], but shares the sync of the next request. The response is valid only
+    /// after that request has returned.
     ///
     /// # Errors
-    /// See [`ControllerClient::ask`].
+    /// See [`ControllerClient::submit_local`].
     pub fn submit_without_sync<R: ControllerRequest>(
         &self,
         version: i16,

@@ -203,7 +203,7 @@ impl MetadataQuorum {
 
     pub(crate) fn execute_outputs(&self, inner: &mut Inner, out: Vec<Output>) -> Result<(), DiskError> {
         inner.nodes.update_voters(inner.quorum.voter_history().latest());
-        assert!(inner.deferred_outputs.is_empty(), "deferred outputs are carried out before the Raft state changes");
+        assert!(inner.deferred_outputs.is_empty(), "deferred outputs must be executed before the Raft state changes");
         let mut out = out.into_iter().peekable();
         while let Some(output) = out.next() {
             match output {
@@ -219,7 +219,7 @@ impl MetadataQuorum {
                 }
                 Output::Append(bytes) => self.write(inner, &bytes)?,
                 Output::Truncate(end) => {
-                    tracing::info!(%end, "records of the metadata log that were never committed are cut off");
+                    tracing::info!(%end, "truncating uncommitted records from the metadata log");
                     inner.pending.retain(|entry| entry.provenance.offset < end);
                     inner.log.truncate_to(end).map_err(|error| self.as_disk_error(error))?;
                     inner.log.sync_after_truncation()?;
@@ -373,7 +373,7 @@ impl MetadataQuorum {
 
     /// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
     fn remove_recovery_point(&self) -> Result<(), DiskError> {
-        let root = self.dir.parent().expect("the metadata partition is in a log dir");
+        let root = self.dir.parent().expect("the metadata partition should be inside a log directory");
         crate::load::remove_recovery_point(self.disk.as_ref(), root).map_err(|error| self.as_disk_error(error))
     }
 
@@ -407,7 +407,7 @@ fn entries(bytes: &[u8]) -> Result<Vec<Entry>, String> {
         for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
             let (decoded, _) = MetadataRecord::decode_frame(record.value.unwrap_or_default())
-                .map_err(|error| format!("the record at {}: {error}", record.offset))?;
+                .map_err(|error| format!("failed to decode the record at offset {}: {error}", record.offset))?;
             let epoch: LeaderEpoch = batch.header.leader_epoch;
             let provenance = MetadataProvenance { offset: record.offset, epoch, timestamp: record.timestamp };
             entries.push(Entry { provenance, record: decoded.into_owned() });

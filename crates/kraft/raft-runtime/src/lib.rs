@@ -80,7 +80,7 @@ struct Inner {
     deferred_outputs: Vec<Output>,
     /// Whether the log is in the committer's queue.
     is_commit_queued: bool,
-    /// Whether records were appended since the last sync ticket was taken.
+    /// Whether records were appended since the last sync was started.
     has_unsynced: bool,
     /// Bytes appended since the last snapshot.
     bytes_since_snapshot: u64,

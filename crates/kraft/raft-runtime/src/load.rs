@@ -235,8 +235,8 @@ fn align_log_with_snapshot(
     }
     if log.log_start() > start {
         let message = format!(
-            "it begins at offset {}, and no snapshot holds what was before: the newest one ends at {start}; put the \
-             .checkpoint files back from a copy",
+            "the log starts at offset {}, but the newest snapshot ends at {start}, so earlier records are missing; \
+             restore the .checkpoint files from a backup",
             log.log_start()
         );
         return Err(LogError::malformed(root.join(METADATA_DIR), message));
@@ -283,7 +283,7 @@ fn open_log(
         progress.record_log_done(&recovery);
     }
     if recovery.truncated_bytes > 0 {
-        tracing::warn!(bytes = recovery.truncated_bytes, "cut a torn tail of the metadata log that was never synced");
+        tracing::warn!(bytes = recovery.truncated_bytes, "truncated an incomplete, unsynced tail of the metadata log");
     }
     Ok(log)
 }
@@ -333,7 +333,7 @@ impl LogReplay {
                 at = batch.header.next_offset();
             }
             if at == before {
-                return Err(LogError::malformed(dir, format!("no whole batch at offset {at}")));
+                return Err(LogError::malformed(dir, format!("no complete batch at offset {at}")));
             }
         }
         Ok(())
@@ -396,7 +396,7 @@ fn settings(
     };
     let servers = bootstrap_servers(config).len();
     if voters.voters.is_empty() && servers == 0 {
-        let message = "there is no quorum: format with --standalone, or set controller.quorum.voters";
+        let message = "no quorum is configured: format with --standalone, or set controller.quorum.voters";
         return Err(LogError::malformed(dir, message));
     }
     let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");
@@ -425,7 +425,8 @@ fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
     if !endpoints.iter().all(is_reached) {
         endpoints.clear();
     }
-    let levels = metadata::supported_feature(metadata::KRAFT_VERSION).expect("kraft.version is a feature");
+    let levels =
+        metadata::supported_feature(metadata::KRAFT_VERSION).expect("kraft.version should be a supported feature");
     let (min_kraft_version, max_kraft_version) = (levels.min, levels.max);
     Voter { node: NodeId(config.node_id), directory_id, endpoints, min_kraft_version, max_kraft_version }
 }

@@ -112,6 +112,10 @@ mod tests {
         nodes.update_voters(&VoterSet::from_voters_record(Voters { voters: vec![voter] }));
         assert_eq!((nodes.address(NodeId(1)), nodes.directory_of(NodeId(1))), (Some(address(2)), Uuid(7)));
         nodes.update_voters(&VoterSet::default());
-        assert_eq!(nodes.address(NodeId(1)), Some(address(2)), "it may lead until its removal is committed");
+        assert_eq!(
+            nodes.address(NodeId(1)),
+            Some(address(2)),
+            "a removed voter's address should be kept: it may lead until the removal is committed"
+        );
     }
 }

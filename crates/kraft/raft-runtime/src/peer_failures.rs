@@ -25,9 +25,9 @@ impl PeerFailures {
     pub(crate) fn record_rejection(&self, node: NodeId, address: &Address, code: ErrorCode, cluster_id: &str) {
         let reason = match code {
             ErrorCode::InconsistentClusterId => format!(
-                "{address} belongs to another cluster than {cluster_id}, which meta.properties of this node names"
+                "{address} belongs to a different cluster: this node's meta.properties has cluster ID {cluster_id}"
             ),
-            _ => format!("{address} answers {}", code.name()),
+            _ => format!("{address} returned {}", code.name()),
         };
         self.record_failure(node, ApiError::new(code, reason));
     }
@@ -44,7 +44,7 @@ impl PeerFailures {
         let is_foreign = |failure: &ApiError| failure.code == ErrorCode::InconsistentClusterId;
         let (code, remedy) = match !failures.is_empty() && failures.values().all(is_foreign) {
             true => (ErrorCode::InconsistentClusterId, "format all nodes of a cluster with the same --cluster-id"),
-            false => (ErrorCode::NotController, "a majority of the controllers must run and be reached"),
+            false => (ErrorCode::NotController, "a majority of the controllers must be running and reachable"),
         };
         // Deduplicate: a voter of a static quorum is also a bootstrap server.
         let whys: BTreeSet<&str> = failures.values().map(|failure| &*failure.message).collect();
@@ -73,7 +73,10 @@ mod tests {
         unanswered.record_unreachable(NodeId(2), &at(2), &PeerError::PeerExited);
         let both = unanswered.summary();
         assert_eq!(both.code, ErrorCode::NotController);
-        assert!(both.message.contains("host:1 belongs to another") && both.message.contains("host:2"), "{both}");
+        assert!(
+            both.message.contains("host:1 belongs to a different cluster") && both.message.contains("host:2"),
+            "{both}"
+        );
         unanswered.record_success(NodeId(2));
         assert_eq!(unanswered.summary().code, ErrorCode::InconsistentClusterId);
     }

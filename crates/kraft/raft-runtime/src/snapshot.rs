@@ -83,7 +83,7 @@ impl MetadataQuorum {
         let voters = self.inner.lock().quorum.voter_history().voters_at(id.end_offset).record();
         let mut writer = SnapshotWriter::new(id, provenance.timestamp, now, voters.as_ref());
         for (record, version) in image.to_records() {
-            let frame = record.encode_frame(version).expect("an image's records fit their versions");
+            let frame = record.encode_frame(version).expect("an image's records should encode in their versions");
             writer.append(&frame);
         }
         let path = self.dir.join(id.file_name());
@@ -135,7 +135,7 @@ impl MetadataQuorum {
         match SnapshotReader::read(&bytes) {
             Ok(reader) => Ok(now.millis_since(reader.last_contained_timestamp) > policy.retention_ms),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "an old snapshot of the metadata cannot be read: it is removed");
+                tracing::warn!(path = %path.display(), %error, "failed to read an old metadata snapshot; deleting it");
                 Ok(true)
             }
         }
@@ -147,7 +147,7 @@ impl MetadataQuorum {
         let mut inner = self.inner.lock();
         let high_watermark = inner.quorum.high_watermark();
         let moved = inner.log.delete_records(snapshot.end_offset, high_watermark);
-        moved.expect("a snapshot holds what is committed");
+        moved.expect("a snapshot should cover only committed records");
         inner.quorum.on_snapshot(snapshot, Some(snapshot));
         let dropped =
             inner.log.apply_retention(now, high_watermark).map_err(|error| LogError::malformed(&self.dir, error))?;

@@ -141,12 +141,11 @@ impl MetadataQuorum {
             ApiError::new(ErrorCode::RequestTimedOut, reason)
         })?;
         if !votes {
-            let reason =
-                format!("{address} is no listener of a controller: a voter needs `controller` in process.roles");
+            let reason = format!("{address} is not a controller listener: a voter needs `controller` in process.roles");
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
         levels.filter(|(_, max)| *max > 0).ok_or_else(|| {
-            let reason = format!("the node at {address} does not run {KRAFT_VERSION} 1, which a voter needs");
+            let reason = format!("the node at {address} does not support {KRAFT_VERSION} 1, which a voter requires");
             ApiError::new(ErrorCode::InvalidRequest, reason)
         })
     }
@@ -196,11 +195,11 @@ fn voter_change_error(node: NodeId, directory: Uuid, outcome: VoterChangeOutcome
             "this controller is not the quorum leader: send the request to the active controller".to_owned(),
         ),
         VoterChangeOutcome::ChangePending => {
-            (ErrorCode::RequestTimedOut, "an earlier change of the voters is not committed yet: ask again".to_owned())
+            (ErrorCode::RequestTimedOut, "an earlier voter change is not committed yet: try again".to_owned())
         }
         VoterChangeOutcome::NotCaughtUp => {
             let reason = format!(
-                "node {node} with directory {directory} does not copy the metadata, or is behind: start it, and ask again"
+                "node {node} with directory {directory} is not replicating the metadata log, or has not caught up: start it and try again"
             );
             (ErrorCode::RequestTimedOut, reason)
         }

@@ -119,7 +119,7 @@ fn voter_change(nodes: &Nodes, change: &VoterChange) -> (PeerRequest, ResponseKi
         VoterChange::Update { epoch, voter } => {
             (encode(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT), ResponseKind::UpdateVoter)
         }
-        VoterChange::Upgrade => unreachable!("a node never sends a quorum upgrade request to another one"),
+        VoterChange::Upgrade => unreachable!("a node never sends a quorum upgrade request to another node"),
     }
 }
 
@@ -221,7 +221,7 @@ fn fetch_request<'a>(nodes: &'a Nodes, fetch: &raft::FetchRequest) -> FetchReque
 }
 
 fn encode<R: ProtocolRequest + Encode>(request: &R, version: i16, timeout: Duration) -> PeerRequest {
-    PeerRequest::new(request, version, timeout).expect("the fields of the quorum's requests fit their version")
+    PeerRequest::new(request, version, timeout).expect("a quorum request should encode in its version")
 }
 
 /// Converts a wire node ID, where -1 means none.

@@ -84,7 +84,7 @@ impl LogEpochs {
 
     /// Records the append of a batch of `epoch` that ends at `end`.
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, end: Offset) {
-        assert!(end > self.end, "a batch must extend the log: it ends at {end}, the log at {}", self.end);
+        assert!(end > self.end, "a batch must extend the log: the batch ends at {end}, the log at {}", self.end);
         self.start_epoch(epoch, self.end);
         self.end = end;
     }
@@ -109,7 +109,10 @@ impl LogEpochs {
             if *last == epoch {
                 return;
             }
-            assert!(*last < epoch && *at <= start, "epoch {epoch} at {start} after epoch {last} at {at}");
+            assert!(
+                *last < epoch && *at <= start,
+                "epochs must be ascending: epoch {epoch} at offset {start} follows epoch {last} at offset {at}"
+            );
         }
         if epoch > self.before_start.epoch {
             self.epoch_starts.push((epoch, start));
@@ -157,7 +160,7 @@ mod tests {
         assert_eq!(
             log.last_epoch_end(),
             end(4, 9),
-            "a vote is decided by the epoch of a record that only a snapshot has"
+            "the last epoch, which decides votes, should come from the snapshot"
         );
     }
 }

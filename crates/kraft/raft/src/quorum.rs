@@ -29,7 +29,8 @@ use types::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 /// The highest epoch that a peer's request can move this node to in one step. The epoch is stored on disk and never
 /// decreases, so a value near `i32::MAX` would leave none for later elections.
 const REQUEST_EPOCH_MAX: i32 = i32::MAX / 2;
-/// The limit for responses. It is higher so that a new node can join a quorum that has passed [`REQUEST_EPOCH_MAX`].
+/// Like [`REQUEST_EPOCH_MAX`], for responses. It is higher so that a new node can join a quorum that has passed that
+/// limit.
 const RESPONSE_EPOCH_MAX: i32 = i32::MAX / 4 * 3;
 
 /// Maximum number of delayed fetches on a leader, one per replica. Further fetches get an immediate response.

@@ -168,6 +168,6 @@ mod tests {
         apply(&mut history, 10, &[1, 3]);
         history.prune_before(Offset(10));
         history.truncate(Offset(2));
-        assert_eq!(history.latest().record(), Some(voters(&[1])), "what a snapshot holds is never undone");
+        assert_eq!(history.latest().record(), Some(voters(&[1])), "voters from a snapshot should never be rolled back");
     }
 }

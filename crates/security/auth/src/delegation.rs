@@ -40,7 +40,8 @@ impl TokenKey {
         // Any salt works as long as it is unique per token. No token ID starts with this prefix.
         let mut salt = self.token_hmac(&format!("salt:{token_id}"));
         salt.truncate(SALT_BYTES);
-        let rounds = u32::try_from(ITERATIONS_MIN).ok().and_then(NonZeroU32::new).expect("ITERATIONS_MIN is positive");
+        let rounds =
+            u32::try_from(ITERATIONS_MIN).ok().and_then(NonZeroU32::new).expect("ITERATIONS_MIN should be positive");
         ScramCredential::from_password(hash, &password, salt, rounds)
     }
 }

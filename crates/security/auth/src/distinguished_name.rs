@@ -95,7 +95,7 @@ mod tests {
     use x509_parser::prelude::{FromDer, X509Name};
 
     fn bytes(hex: &str) -> Vec<u8> {
-        let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("it is hexadecimal");
+        let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("the input should be hexadecimal");
         (0..hex.len()).step_by(2).map(digit).collect()
     }
 
@@ -116,7 +116,7 @@ mod tests {
             ("300b3109300706035504031300", "CN="),
         ] {
             let der = bytes(encoded);
-            assert_eq!(format_name(&X509Name::from_der(&der).expect("a name").1).as_deref(), Some(name));
+            assert_eq!(format_name(&X509Name::from_der(&der).expect("the name should parse").1).as_deref(), Some(name));
         }
     }
 

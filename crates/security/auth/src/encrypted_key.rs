@@ -21,7 +21,7 @@ const JKS_KEY_PROTECTOR_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.
 
 pub(crate) const WRONG_PASSWORD: &str = "the password is wrong";
 const UNSUPPORTED_CIPHER_MESSAGE: &str =
-    "its private key uses an unsupported encryption: convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc`";
+    "the private key uses an unsupported encryption scheme: convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc`";
 
 /// Decrypts a PKCS #8 `EncryptedPrivateKeyInfo`.
 pub(crate) fn decrypt_private_key(der: &[u8], password: &Secret) -> Result<Vec<u8>, ConfigError> {

@@ -131,11 +131,11 @@ mod tests {
 
     #[test]
     fn parses_example_from_kafka_documentation() {
-        let module = parse_login_module(PLAIN_JAAS_CONFIG).expect("it is in order");
+        let module = parse_login_module(PLAIN_JAAS_CONFIG).expect("the JAAS config should parse");
         assert_eq!(module.simple_class_name(), "PlainLoginModule");
         assert_eq!(module.option("password"), Some("a;b=\"c\\"));
         assert_eq!(module.users().collect::<Vec<_>>(), [("admin", "x y"), ("alice", "bare")]);
-        assert_eq!(parse_login_module("C required;").expect("it is in order").options.len(), 0);
+        assert_eq!(parse_login_module("C required;").expect("the JAAS config should parse").options.len(), 0);
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
             ("C required password=;", "option password has no value"),
             ("C required; D required;", "more than one"),
         ] {
-            let error = parse_login_module(text).expect_err("it is wrong");
+            let error = parse_login_module(text).expect_err("the JAAS config should be rejected");
             assert!(error.contains(reason) && !error.contains("s3cret"), "{text}: {error}");
         }
         assert!(!format!("{:?}", parse_login_module(PLAIN_JAAS_CONFIG)).contains("bare"));

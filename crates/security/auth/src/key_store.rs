@@ -79,9 +79,9 @@ impl KeyStore {
                     .into())
             }
             (StoreKind::Java, _) if bytes.trim_ascii_start().starts_with(b"-----BEGIN") => {
-                Err("it holds PEM text: set the store's type to PEM".into())
+                Err("the file contains PEM text: set the store type to PEM".into())
             }
-            (StoreKind::Java, _) => Err("it is neither a PKCS12 nor a JKS store".into()),
+            (StoreKind::Java, _) => Err("the file is neither a PKCS12 nor a JKS store".into()),
         }
     }
 }

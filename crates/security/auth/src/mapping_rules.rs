@@ -80,7 +80,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
     };
     // Java's regexes support more, such as lookahead, but can take unbounded time (S35).
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
-    let pattern = compiled.map_err(|error| format!("the pattern `{pattern}` cannot be read: {error}"))?;
+    let pattern = compiled.map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
     Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
 }
 
@@ -129,7 +129,7 @@ mod tests {
     use super::MappingRules;
 
     fn map_name(rules: &str, name: &str) -> Option<String> {
-        MappingRules::parse(rules).expect("the rules are in order").apply(name)
+        MappingRules::parse(rules).expect("the rules should parse").apply(name)
     }
 
     /// The examples of KIP-371.

@@ -43,9 +43,9 @@ impl Mechanism {
         let known = Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name);
         Ok(known.ok_or_else(|| match name {
             "GSSAPI" => {
-                "GSSAPI (Kerberos) is not served: set the mechanism to SCRAM-SHA-512, OAUTHBEARER or PLAIN".into()
+                "GSSAPI (Kerberos) is not supported: set the mechanism to SCRAM-SHA-512, OAUTHBEARER or PLAIN".into()
             }
-            _ => format!("{name} is no SASL mechanism: there are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER"),
+            _ => format!("unknown SASL mechanism {name}: expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"),
         })?)
     }
 }

@@ -71,8 +71,8 @@ impl BearerValidator {
     /// # Errors
     /// Returns the reason that the token is invalid, for the server log. The message never contains the token.
     pub fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, AuthError> {
-        let (signed, signature) = token.rsplit_once('.').ok_or("it is no JSON web token")?;
-        let (header, claims) = signed.split_once('.').ok_or("it is no JSON web token")?;
+        let (signed, signature) = token.rsplit_once('.').ok_or("the token is not a JSON Web Token")?;
+        let (header, claims) = signed.split_once('.').ok_or("the token is not a JSON Web Token")?;
         let header = json(header).ok_or("the token header is malformed")?;
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token signature is malformed")?;
         // RFC 7515, section 4.1.11: reject critical extensions, because none are supported.
@@ -87,12 +87,12 @@ impl BearerValidator {
     fn check_claims(&self, claims: &Value, now_ms: i64) -> Result<BearerToken, AuthError> {
         let skew_ms = self.clock_skew_seconds.saturating_mul(1000);
         let time = |name: &str| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as i64);
-        let expires_at_ms = time("exp").ok_or("the token has no end of validity (missing exp claim)")?;
+        let expires_at_ms = time("exp").ok_or("the token has no expiration time (exp)")?;
         if expires_at_ms.saturating_add(skew_ms) <= now_ms {
-            return Err("it has expired".into());
+            return Err("the token has expired".into());
         }
         let not_before_ms =
-            time("nbf").into_iter().chain(time("iat")).max().ok_or("it does not say when it was made (iat)")?;
+            time("nbf").into_iter().chain(time("iat")).max().ok_or("the token has no issue time (iat)")?;
         if not_before_ms.saturating_sub(skew_ms) > now_ms {
             return Err("the token is not valid yet".into());
         }
@@ -156,13 +156,14 @@ impl KeySet {
     /// # Errors
     /// Returns an error if the text is not a key set, or has no usable key or too many.
     pub fn parse(text: &[u8]) -> Result<KeySet, AuthError> {
-        let set: Value = serde_json::from_slice(text).map_err(|error| format!("it is no JSON: {error}"))?;
-        let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no `keys`")?;
+        let set: Value =
+            serde_json::from_slice(text).map_err(|error| format!("the key set is not valid JSON: {error}"))?;
+        let keys = set.get("keys").and_then(Value::as_array).ok_or("the key set has no `keys` array")?;
         let keys: Vec<ProviderKey> = keys.iter().filter_map(parse_jwk).collect();
         match keys.len() {
-            0 => Err("it contains no RSA, EC or Ed25519 signing key".into()),
+            0 => Err("the key set contains no RSA, EC or Ed25519 signing key".into()),
             1..=KEYS_MAX => Ok(KeySet(keys)),
-            count => Err(format!("it contains {count} keys; the limit is {KEYS_MAX}").into()),
+            count => Err(format!("the key set contains {count} keys; the limit is {KEYS_MAX}").into()),
         }
     }
 
@@ -179,7 +180,11 @@ impl KeySet {
         if is_signed {
             Ok(())
         } else {
-            Err(format!("its signature ({}) is not the provider's", sanitize_algorithm(algorithm)).into())
+            Err(format!(
+                "the token signature ({}) does not match the identity provider's keys",
+                sanitize_algorithm(algorithm)
+            )
+            .into())
         }
     }
 }

@@ -122,8 +122,8 @@ impl SaslServer {
             {
                 Some(server_final) => Ok(SaslStep::Done(server_final, authenticated)),
                 None if challenge.is_from_old_librdkafka(message) => {
-                    let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM neither Kafka 4 nor this node \
-                         accepts";
+                    let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM messages are rejected by \
+                        Kafka 4 and by this node: upgrade the client";
                     Err(AuthenticationFailure::credentials(mechanism, Some(reason.to_owned())))
                 }
                 None => Err(AuthenticationFailure::credentials(mechanism, None)),
@@ -270,10 +270,10 @@ impl SaslClient {
                 ClientState::SingleMessage(oauth_bearer::message(token.expose_secret()))
             }
             (Mechanism::OauthBearer, Credentials::Password { .. }) => {
-                return Err("OAUTHBEARER needs a token, and there are a name and a password".into());
+                return Err("OAUTHBEARER requires a token, but a username and password were given".into());
             }
             (Mechanism::Plain | Mechanism::Scram(_), Credentials::Bearer(_)) => {
-                return Err(format!("{mechanism} needs a name and a password, and there is a token").into());
+                return Err(format!("{mechanism} requires a username and password, but a token was given").into());
             }
         };
         Ok(SaslClient(state))

@@ -259,7 +259,10 @@ impl Client {
         if let Some(expected) = &self.expected_server_final {
             return match text == expected {
                 true => Ok(None),
-                false => Err("it does not know the password either: this is not the server that it says it is".into()),
+                false => {
+                    Err("invalid SCRAM server signature: the server does not know the password and may be an impostor"
+                        .into())
+                }
             };
         }
         let (nonce, salt, iterations) =
@@ -278,7 +281,7 @@ impl Client {
         let signed = format!("{},{text},{without_proof}", self.bare);
         let client_key = self.hash.compute_hmac(&salted, b"Client Key");
         let signature = self.hash.compute_hmac(&self.hash.digest(&client_key), signed.as_bytes());
-        let proof = xor(&client_key, &signature).expect("both are as long as the hash");
+        let proof = xor(&client_key, &signature).expect("the key and signature should have the same length");
         let server_key = self.hash.compute_hmac(&salted, b"Server Key");
         self.expected_server_final =
             Some(format!("v={}", STANDARD.encode(self.hash.compute_hmac(&server_key, signed.as_bytes()))));
@@ -308,7 +311,7 @@ fn escape(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 
-/// `None` where an equals sign begins neither `=2C` nor `=3D`.
+/// Unescapes a SCRAM username. Returns `None` if an equals sign does not start `=2C` or `=3D`.
 fn unescape(name: &str) -> Option<String> {
     let plain = name.replace("=2C", ",").replace("=3D", "\0");
     (!plain.contains('=') && !name.contains('\0')).then(|| plain.replace('\0', "="))

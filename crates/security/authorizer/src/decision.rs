@@ -64,9 +64,9 @@ impl fmt::Display for AuthorizationReason<'_> {
         match self {
             AuthorizationReason::SuperUser => f.write_str("the principal is listed in super.users"),
             AuthorizationReason::Acl(acl) => write!(f, "{acl}"),
-            AuthorizationReason::NoAllowingAcl => f.write_str("the resource has ACLs, and none of them allows it"),
+            AuthorizationReason::NoAllowingAcl => f.write_str("the resource has ACLs, but none allows the operation"),
             AuthorizationReason::NoAclFound => {
-                f.write_str("the resource has no ACL, so allow.everyone.if.no.acl.found decides")
+                f.write_str("the resource has no ACLs, so allow.everyone.if.no.acl.found applies")
             }
         }
     }

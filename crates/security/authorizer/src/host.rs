@@ -10,7 +10,7 @@ pub(crate) enum Host {
     Wildcard,
     /// A single address.
     Address(IpAddr),
-    /// All addresses whose first `prefix_len` are those of `base`; the other bits of `base` are zero.
+    /// All addresses whose first `prefix_len` bits match `base`. The other bits of `base` are zero.
     Range {
         /// The network address. An IPv4 address occupies the upper 32 bits.
         base: u128,
@@ -42,10 +42,10 @@ impl Host {
     pub(crate) fn check(text: &str) -> Result<(), ConfigError> {
         match Host::parse(text) {
             Host::Unmatchable if text.is_empty() => Err("Host pattern cannot be null or empty".into()),
-            Host::Unmatchable if text.contains('/') => Err(format!(
-                "Invalid CIDR notation '{text}': a range of addresses is written as 10.0.0.0/8 or fd00::/8"
-            )
-            .into()),
+            Host::Unmatchable if text.contains('/') => {
+                Err(format!("Invalid CIDR notation '{text}': expected an address range such as 10.0.0.0/8 or fd00::/8")
+                    .into())
+            }
             _ => Ok(()),
         }
     }
@@ -91,15 +91,18 @@ mod tests {
     use super::Host;
 
     fn has(host: &str, address: &str) -> bool {
-        Host::parse(host).has(address.parse().expect("an address"))
+        Host::parse(host).has(address.parse().expect("the address should parse"))
     }
 
     #[test]
     fn cidr_range_matches_addresses_with_its_prefix() {
         assert!(has("10.0.0.0/8", "10.1.2.3") && !has("10.0.0.0/8", "11.0.0.0"));
-        assert!(has("10.1.2.3/8", "10.9.9.9"), "bits after the range are allowed, and ignored");
+        assert!(has("10.1.2.3/8", "10.9.9.9"), "bits after the prefix should be accepted and ignored");
         assert!(has("10.1.2.3/32", "10.1.2.3") && !has("10.1.2.3/32", "10.1.2.2"));
-        assert!(has("0.0.0.0/0", "255.1.1.1") && !has("0.0.0.0/0", "::1"), "a range has one family");
+        assert!(
+            has("0.0.0.0/0", "255.1.1.1") && !has("0.0.0.0/0", "::1"),
+            "a range should match only its own address family"
+        );
         assert!(has("fd00::/8", "fd12::1") && !has("fd00::/8", "fe80::1") && has("::/0", "fe80::1"));
     }
 

@@ -17,12 +17,15 @@ fn acl(text: &str) -> Acl {
     let [permission, principal, operation, kind, name] = words[..] else { panic!("{text}") };
     let prefix = name.strip_suffix('*').filter(|prefix| !prefix.is_empty());
     Acl {
-        resource_type: *ResourceType::ALL.iter().find(|one| one.name().eq_ignore_ascii_case(kind)).expect("a type"),
+        resource_type: *ResourceType::ALL
+            .iter()
+            .find(|one| one.name().eq_ignore_ascii_case(kind))
+            .expect("the resource type should be valid"),
         name: prefix.unwrap_or(name).into(),
         pattern: if prefix.is_some() { Pattern::Prefixed } else { Pattern::Literal },
         principal: principal.into(),
         host: "*".into(),
-        operation: *Operation::ALL.iter().find(|one| one.name() == operation).expect("an operation"),
+        operation: *Operation::ALL.iter().find(|one| one.name() == operation).expect("the operation should be valid"),
         permission: if permission == "deny" { Permission::Deny } else { Permission::Allow },
     }
 }
@@ -32,12 +35,12 @@ fn authorizer_with(acls: &[&str]) -> Authorizer {
 }
 
 fn build_authorizer(acls: &[Acl], allow_if_no_acl: bool) -> Authorizer {
-    let supers = SuperUsers::parse("User:admin; User:CN=a,O=b").expect("sound super users");
+    let supers = SuperUsers::parse("User:admin; User:CN=a,O=b").expect("the super users should parse");
     Authorizer::new(Arc::new(supers), allow_if_no_acl, &acls.iter().cloned().map(Arc::new).collect::<Vec<_>>())
 }
 
 fn is_allowed(authorizer: &Authorizer, principal: &str, operation: Operation, topic: &str) -> bool {
-    let principal = Principal::parse(principal).expect("a principal");
+    let principal = Principal::parse(principal).expect("the principal should parse");
     authorizer.authorize(&Action { principal, host: HOST, operation, resource: Resource::topic(topic) }).is_allowed
 }
 
@@ -57,7 +60,7 @@ fn s38_deny_overrides_allow() {
         !is_allowed(&everyone, ALICE, Operation::Write, "orders")
             && is_allowed(&everyone, ALICE, Operation::Read, "orders")
     );
-    assert!(is_allowed(&everyone, "User:admin", Operation::Write, "orders"), "super users pass always");
+    assert!(is_allowed(&everyone, "User:admin", Operation::Write, "orders"), "super users should always be allowed");
 }
 
 #[test]
@@ -121,9 +124,9 @@ fn s42_super_users_must_match_exactly() {
 fn client_host_must_match_the_acl() {
     let authorizer =
         build_authorizer(&[Acl { host: "10.0.0.0/8".into(), ..acl("allow User:alice READ topic orders") }], false);
-    let principal = Principal::parse(ALICE).expect("a principal");
+    let principal = Principal::parse(ALICE).expect("the principal should parse");
     let decide = |host: &str| {
-        let host = host.parse().expect("an address");
+        let host = host.parse().expect("the address should parse");
         let action = Action { principal, host, operation: Operation::Read, resource: Resource::topic("orders") };
         authorizer.authorize(&action)
     };
@@ -143,7 +146,7 @@ fn kafka_4_4_0_acl_with_host_name_never_matches() {
 #[test]
 fn idempotent_producer_needs_write_access_to_some_topic() {
     let any = |acls: &[&str]| {
-        let principal = Principal::parse(ALICE).expect("a principal");
+        let principal = Principal::parse(ALICE).expect("the principal should parse");
         authorizer_with(acls).allows_any(principal, HOST, Operation::Write, ResourceType::Topic)
     };
     assert!(!any(&[]) && !any(&["allow User:alice READ topic a"]) && any(&["allow User:alice WRITE topic a"]));
@@ -156,7 +159,7 @@ fn idempotent_producer_needs_write_access_to_some_topic() {
 
 #[test]
 fn authorized_operations_depend_on_resource_type() {
-    let principal = |text| Principal::parse(text).expect("a principal");
+    let principal = |text| Principal::parse(text).expect("the principal should parse");
     let authorizer = authorizer_with(&["allow User:alice ALTER topic orders"]);
     let operations_for = |user, resource| authorizer.operations(principal(user), HOST, resource);
     assert_eq!(operations_for(ALICE, Resource::topic("orders")), (1 << 7) | (1 << 8));
@@ -241,7 +244,7 @@ fn index_agrees_with_linear_scan() {
             .collect();
         let authorizer = build_authorizer(&acls, false);
         for name in &names {
-            let principal = Principal::parse(ALICE).expect("a principal");
+            let principal = Principal::parse(ALICE).expect("the principal should parse");
             let action = Action { principal, host: HOST, operation: Operation::Read, resource: Resource::topic(name) };
             assert_eq!(
                 authorizer.authorize(&action).is_allowed,
@@ -251,5 +254,5 @@ fn index_agrees_with_linear_scan() {
             allowed += usize::from(authorizer.authorize(&action).is_allowed);
         }
     }
-    assert!((2_000..10_000).contains(&allowed), "{allowed} of 12,000 allowed: the cases say too little");
+    assert!((2_000..10_000).contains(&allowed), "{allowed} of 12,000 allowed: the generated cases are too one-sided");
 }

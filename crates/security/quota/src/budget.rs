@@ -2,8 +2,8 @@
 //!
 //! Kafka counts in one-second samples and drops a whole sample once it is eleven seconds old. A client that sends at
 //! full speed then repeatedly gets ten seconds' worth at once and nothing for the next ten. Here the quota is spread
-//! over every second. Only a request larger than one second's worth can use ten at once, as in Kafka, and only if the
-//! client was idle before. That burst is a loan, repaid with one sixth of the client's refill.
+//! evenly over every second. Only a request larger than one second's worth can use a ten-second burst, as in Kafka, and
+//! only if the client was idle before. That burst is borrowed, and is repaid with one sixth of the client's refill.
 
 use std::time::Duration;
 use types::Monotonic;
@@ -98,11 +98,13 @@ mod tests {
     /// idles for `idle_ms` starting at `idle_at`.
     fn bytes_sent_per_second(amount: f64, idle_at: i64, idle_ms: i64) -> Vec<f64> {
         let (mut budget, mut now_ms, mut sums) = (QuotaBudget::new_full(at(0), SPAN, QUOTA), 0, vec![0.0; 400]);
-        while let Some(sum) = sums.get_mut(usize::try_from(now_ms / 1_000).expect("a second")) {
+        while let Some(sum) =
+            sums.get_mut(usize::try_from(now_ms / 1_000).expect("the second index should fit in usize"))
+        {
             *sum += amount;
             let wait = budget.spend(at(now_ms), SPAN, QUOTA, amount);
             let before = now_ms;
-            now_ms += 1 + i64::try_from(wait.as_millis()).expect("a short wait");
+            now_ms += 1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
             if before < idle_at && now_ms >= idle_at {
                 now_ms += idle_ms;
             }
@@ -117,9 +119,15 @@ mod tests {
             let sums = bytes_sent_per_second(amount, i64::MAX, 0);
             for (from, minute) in sums.windows(60).enumerate() {
                 let sum: f64 = minute.iter().sum();
-                assert!((57_000.0..=63_000.0).contains(&sum), "{sum} in the minute from {from}, by {amount}");
+                assert!(
+                    (57_000.0..=63_000.0).contains(&sum),
+                    "{sum} bytes in the minute starting at second {from}, in requests of {amount}"
+                );
             }
-            assert!(sums[2..].iter().all(|sum| *sum > 0.0 || amount >= 1_000.0), "something in each second");
+            assert!(
+                sums[2..].iter().all(|sum| *sum > 0.0 || amount >= 1_000.0),
+                "the client should send something in every second"
+            );
         }
     }
 
@@ -138,7 +146,7 @@ mod tests {
         for rest_ms in [3_000, 12_000, 90_000] {
             let sums = bytes_sent_per_second(100.0, 100_000, rest_ms);
             let most = sums.windows(60).map(|minute| minute.iter().sum::<f64>()).fold(0.0, f64::max);
-            assert!(most <= 63_000.0, "{most} in a minute after a rest of {rest_ms} ms");
+            assert!(most <= 63_000.0, "{most} bytes in a minute after idling for {rest_ms} ms");
         }
     }
 

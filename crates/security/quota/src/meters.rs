@@ -144,9 +144,13 @@ mod tests {
             let wait = meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", &client.to_string(), 600.0);
             waits += usize::from(!wait.is_zero());
         }
-        assert_eq!((meters.budgets.len(), waits), (MAX_METERS + 1, 9), "those who found no room share one count");
+        assert_eq!(
+            (meters.budgets.len(), waits),
+            (MAX_METERS + 1, 9),
+            "clients beyond the limit should share one meter"
+        );
         meters.record(Monotonic(0).plus_millis(120_000), Quota::ProducerByteRate, "ann", "later", 1.0);
-        assert_eq!(meters.budgets.len(), 1, "what is long past is forgotten");
+        assert_eq!(meters.budgets.len(), 1, "idle meters should be evicted");
     }
 
     #[test]

@@ -114,7 +114,7 @@ mod tests {
                 rate.record(at(now_ms), WINDOW, request);
                 sum += request;
                 let wait = rate.throttle_time(at(now_ms), WINDOW, 1_000.0);
-                now_ms += 1 + i64::try_from(wait.as_millis()).expect("a short wait");
+                now_ms += 1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
             }
             // The first ten seconds' worth may be sent as a burst.
             assert!((57_000.0..=75_000.0).contains(&sum), "{sum} bytes in requests of {request}");

@@ -186,7 +186,7 @@ mod tests {
             for (at, (user, client_id)) in PRECEDENCE.iter().enumerate().skip(first) {
                 table.set(&entity(*user, *client_id), "producer_byte_rate", at as f64);
             }
-            let limit = table.client_quota(Quota::ProducerByteRate, "ann", "app").expect("a quota");
+            let limit = table.client_quota(Quota::ProducerByteRate, "ann", "app").expect("a quota should apply");
             assert_eq!(limit.quota, first as f64);
             let shared = QuotaScope { user: user.map(|_| "ann".into()), client_id: client_id.map(|_| "app".into()) };
             assert_eq!(limit.scope, shared, "{user:?} {client_id:?}");

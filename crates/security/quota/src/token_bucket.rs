@@ -55,7 +55,8 @@ mod tests {
         Monotonic(0).plus_millis(ms)
     }
 
-    /// Seen in Kafka 4.4.0: with `controller_mutation_rate=1`, 100 partitions are made, and then not one more.
+    /// Observed in Kafka 4.4.0: with `controller_mutation_rate=1`, a request creates 100 partitions, and the next
+    /// creation is throttled.
     #[test]
     fn kafka_4_4_0_any_remaining_tokens_allow_a_mutation_of_any_size() {
         let mut bucket = TokenBucket::new_full(at(0), SPAN, 1.0);

@@ -61,6 +61,6 @@ fn find_by_name<T: Copy>(all: &[T], name: &str, name_of: fn(T) -> &'static str) 
     let found = all.iter().find(|one| name_of(**one).eq_ignore_ascii_case(name)).copied();
     found.ok_or_else(|| {
         let known: Vec<&str> = all.iter().map(|one| name_of(*one)).collect();
-        HttpError::bad_request(format!("`{name}` is none of {}", known.join(", ")))
+        HttpError::bad_request(format!("invalid value `{name}`: expected one of {}", known.join(", ")))
     })
 }

@@ -32,7 +32,7 @@ const fn post_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
     Endpoint::new("POST", path, summary).body("Object", &[JSON]).response("Object", &[JSON])
 }
 
-#[rustfmt::skip] // one line a call
+#[rustfmt::skip] // one endpoint per line
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     get("/api/session", "Shows the current user and what this console allows"),
     post_endpoint("/api/session", "Logs in, with `user` and `password`"),
@@ -49,7 +49,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new("DELETE", "/api/topics/{topic}", "Deletes a topic"),
     get("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"),
     post_endpoint("/api/topics/{topic}/configs", "Sets configs by name; null resets a config to its default"),
-    lines_endpoint("/api/topics/{topic}/records", "Finds records, the newest first, or follows the topic").query(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]),
+    lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").query(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]),
     get("/api/topics/{topic}/records/{partition}/{offset}", "Shows a record with all of its bytes"),
     post_endpoint("/api/topics/{topic}/records", "Produces a record; omitted fields are copied from the record `like`"),
     lines_endpoint("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").query(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]),
@@ -97,9 +97,9 @@ fn check_request(service: &Service, path: &[&str], request: &Request) -> Result<
     match match_endpoint(ENDPOINTS, &request.method, &full_path) {
         EndpointMatch::Found => {}
         EndpointMatch::WrongMethod => {
-            return Err(HttpError::new(405, format!("{} is not served here", request.method)));
+            return Err(HttpError::new(405, format!("method {} is not allowed for this endpoint", request.method)));
         }
-        EndpointMatch::NotFound => return Err(HttpError::new(404, "there is no such call: see /api/openapi.json")),
+        EndpointMatch::NotFound => return Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
     }
     // Reject cross-site requests. The OIDC callback is exempt: it comes from the provider and is checked by its state.
     if path != ["login", "done"]
@@ -170,7 +170,7 @@ async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Ha
         ("POST", ["groups", group, "offsets"]) => offset_reset::execute_reset(&ctx, group, &body).await,
         ("POST", ["cluster", "moves"]) => cluster::execute_reassignment(&ctx, &body).await,
         ("DELETE", ["groups", group]) => groups::delete(&ctx, group).await,
-        _ => Err(HttpError::new(404, "there is no such call: see /api/openapi.json")),
+        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
     }
 }
 
@@ -195,7 +195,7 @@ async fn route_get(service: &Rc<Service>, ctx: Rc<UserContext>, path: &[&str], q
         ["access"] => access::get_access(service, &ctx).await,
         ["access", "audit"] => audit::get_audit_log(service, &ctx, query).await,
         ["access", "why"] => access::explain_authorization(&ctx, query).await,
-        _ => Err(HttpError::new(404, "there is no such call: see /api/openapi.json")),
+        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
     }
 }
 

@@ -44,9 +44,11 @@ const ASSETS: &[Asset] = assets! {
 pub(crate) fn serve_asset(request: &Request) -> ResponseWithHeaders {
     let found = request.path.strip_prefix("/assets/").map(|path| ASSETS.iter().find(|asset| asset.path == path));
     let asset = match found {
-        Some(None) => return Response::text(404, "there is no such file").into(),
+        Some(None) => return Response::text(404, "file not found").into(),
         Some(Some(asset)) => asset,
-        None => ASSETS.iter().find(|asset| asset.path == INDEX_PAGE).expect("the asset table contains the main page"),
+        None => {
+            ASSETS.iter().find(|asset| asset.path == INDEX_PAGE).expect("the asset table should contain the index page")
+        }
     };
     let tag = format!("\"{:08x}\"", record::crc32c(asset.content.as_bytes()));
     // The browser revalidates on every load, so an upgraded binary never runs with stale scripts.
@@ -73,7 +75,7 @@ mod tests {
         assert!(bytes <= 150 * 1024, "{bytes} bytes");
     }
 
-    /// The content security policy would block them.
+    /// The content security policy would block inline code and external URLs.
     #[test]
     fn assets_have_no_inline_code_or_external_urls() {
         for asset in ASSETS {
@@ -81,11 +83,11 @@ mod tests {
             assert!(!others.contains("http://") && !others.contains("https://"), "{}", asset.path);
             assert!(!asset.content.contains("innerHTML") && !asset.content.contains("eval("), "{}", asset.path);
         }
-        let shell = ASSETS.iter().find(|asset| asset.path == INDEX_PAGE).expect("the shell").content;
+        let shell = ASSETS.iter().find(|asset| asset.path == INDEX_PAGE).expect("the index page should exist").content;
         assert!(!shell.contains("<style") && !shell.contains("style=") && !shell.contains("onclick"));
         for asset in ASSETS.iter().filter(|asset| asset.path.ends_with(".js")) {
             let is_named = |other: &super::Asset| other.content.contains(&format!("/{}\"", asset.path));
-            assert!(ASSETS.iter().any(is_named), "{} is not loaded with the page", asset.path);
+            assert!(ASSETS.iter().any(is_named), "{} is not referenced by any asset", asset.path);
         }
     }
 }

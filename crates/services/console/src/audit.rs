@@ -17,7 +17,7 @@ pub(crate) async fn get_audit_log(service: &Service, ctx: &UserContext, query: &
     let path = service.settings.audit_log_path.as_deref().ok_or_else(|| {
         HttpError::new(
             404,
-            "there is no audit log here: set `thalweg.audit.log` on a node and open that node's console",
+            "no audit log is configured: set `thalweg.audit.log` on a node and open that node's console",
         )
     })?;
     // The audit log reveals as much about other users as the ACLs do.
@@ -27,7 +27,7 @@ pub(crate) async fn get_audit_log(service: &Service, ctx: &UserContext, query: &
     let text = query.get("text").unwrap_or_default().to_lowercase();
     let limit = query.read::<usize>("limit")?.unwrap_or(MAX_LINES).min(MAX_LINES);
     let end = read_end(path, BYTES_MAX)
-        .map_err(|error| HttpError::new(503, format!("the audit log {} cannot be read: {error}", path.display())))?;
+        .map_err(|error| HttpError::new(503, format!("failed to read the audit log {}: {error}", path.display())))?;
     Ok(ok(&json!({"lines": newest_matching_lines(&end, &text, limit)})))
 }
 
@@ -59,8 +59,10 @@ mod tests {
     fn returns_complete_lines_newest_first() {
         let dir = test_util::TempDir::new("audit-log");
         let path = dir.join("audit.log");
-        std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"").expect("a file");
-        let read = |bytes_max| newest_matching_lines(&read_end(&path, bytes_max).expect("it is there"), "", 10);
+        std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"").expect("the file should be written");
+        let read = |bytes_max| {
+            newest_matching_lines(&read_end(&path, bytes_max).expect("the file should be readable"), "", 10)
+        };
         assert_eq!(read(1_000), [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]);
         // The 4 trailing bytes plus one 8-byte line, and one byte fewer or more.
         assert_eq!([11, 12, 13].map(|bytes_max| read(bytes_max).len()), [0, 1, 1]);

@@ -125,8 +125,7 @@ fn quorum(found: &QuorumDescription) -> Value {
 }
 
 fn health_problems(health: &client::ClusterHealth) -> Value {
-    let problem =
-        |problem: &client::HealthProblem| json!({"subject": problem.subject, "reason": problem.reason, "fix": problem.fix});
+    let problem = |problem: &client::HealthProblem| json!({"subject": problem.subject, "reason": problem.reason, "fix": problem.fix});
     json!({
         "count": health.problems.len(), "listed": health.problems.iter().take(MAX_LISTED_PROBLEMS).map(problem).collect::<Vec<_>>(),
         "brokers": health.brokers, "topics": health.topics, "partitions": health.partitions,

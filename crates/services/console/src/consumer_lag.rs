@@ -145,7 +145,7 @@ fn partition((topic, number): &TopicPartition, entry: &GroupLag, member: Option<
 
 /// Parses JSON sent by the coordinator.
 pub(crate) fn read(json: &str) -> Result<Value, HttpError> {
-    let unreadable = |error| HttpError::new(502, format!("the group coordinator's response cannot be read: {error}"));
+    let unreadable = |error| HttpError::new(502, format!("failed to parse the group coordinator's response: {error}"));
     serde_json::from_str(json).map_err(unreadable)
 }
 

@@ -130,7 +130,7 @@ mod tests {
             ("kafka_dlt-exception-message", b"no such customer"),
         ]);
         dead_letter.push(("empty".to_owned(), None));
-        let found = origin(&dead_letter).expect("a letter");
+        let found = origin(&dead_letter).expect("the record should be a dead-letter record");
         assert_eq!(
             (found.framework, &*found.topic, found.partition, found.offset),
             ("Spring", "orders", Some(2), Some(256))
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!((found.timestamp, found.reason.as_deref()), (Some(1_795_514_400_000), Some("no such customer")));
         let mut original = headers(&[("trace", b"a"), ("trace", b"b")]);
         original.push(("empty".to_owned(), None));
-        assert_eq!(original_headers(&dead_letter), original, "repeated ones and nulls stay");
+        assert_eq!(original_headers(&dead_letter), original, "duplicate and null headers should be preserved");
     }
 
     #[test]
@@ -151,7 +151,7 @@ mod tests {
             let named = |name: &str| format!("{prefix}{name}");
             let (topic, partition, offset) = (named("topic"), named("partition"), named("offset"));
             let dead_letter = headers(&[(&topic, b"orders"), (&partition, b"1"), (&offset, b"70")]);
-            let found = origin(&dead_letter).expect("a letter");
+            let found = origin(&dead_letter).expect("the record should be a dead-letter record");
             assert_eq!(
                 (found.framework, &*found.topic, found.partition, found.offset),
                 (by, "orders", Some(1), Some(70))
@@ -164,6 +164,10 @@ mod tests {
     #[test]
     fn ordinary_records_are_not_dead_letters() {
         assert_eq!(origin(&headers(&[("topic", b"x")])), None);
-        assert_eq!(origin(&headers(&[("__dlq.errors.group", b"g")])), None, "it does not say where it came from");
+        assert_eq!(
+            origin(&headers(&[("__dlq.errors.group", b"g")])),
+            None,
+            "the headers do not identify a source topic"
+        );
     }
 }

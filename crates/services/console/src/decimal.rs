@@ -73,7 +73,10 @@ mod tests {
     #[test]
     fn numbers_are_compared_exactly() {
         let compare = |a: &str, b: &str| {
-            let (a, b) = (Decimal::parse(a).expect("a number"), Decimal::parse(b).expect("a number"));
+            let (a, b) = (
+                Decimal::parse(a).expect("the number should parse"),
+                Decimal::parse(b).expect("the number should parse"),
+            );
             assert_eq!(a.compare(&b), b.compare(&a).reverse());
             a.compare(&b)
         };

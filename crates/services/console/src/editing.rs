@@ -40,8 +40,8 @@ pub(crate) fn encode_edited_json(
     header: Option<&[u8]>,
 ) -> Result<Vec<u8>, String> {
     let named = reader.split_schema_and_payload(like, header).map_err(|Invalid(reason)| reason)?;
-    let (schema, data) = named.ok_or("the original record names no schema that is registered")?;
-    let json: Value = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
+    let (schema, data) = named.ok_or("the original record does not reference a registered schema")?;
+    let json: Value = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
     let encoded = match &*schema {
         // Store the text itself, so that its numbers keep every digit.
         Schema::Json(schema) => schema.validate(&json).map(|()| text.as_bytes().to_vec()),
@@ -63,7 +63,7 @@ fn encode(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, Invalid
     match schema {
         Schema::Protobuf(schema) => {
             let (indexes, _) = wire::read_message_indexes(like)
-                .ok_or_else(|| Invalid("it has no Protobuf message index".to_owned()))?;
+                .ok_or_else(|| Invalid("the original record has no Protobuf message index".to_owned()))?;
             Ok([wire::indexes(&indexes), schema.encode(&indexes, json)?].concat())
         }
         Schema::Avro(_) | Schema::Json(_) => schema.encode(json, JsonForm::HumanReadable),
@@ -103,13 +103,17 @@ mod tests {
     #[test]
     fn editing_changes_only_the_edited_field() {
         let mut reader = reader(SchemaType::Avro, AVRO);
-        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
+        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("the schema should parse");
         let record = json!({"id": 9_007_199_254_740_993_i64, "note": "a", "tags": {"x": 1, "y": 2}});
-        let bytes = wire::frame(7, &schema.encode(&record, JsonForm::HumanReadable).expect("it fits"));
-        let json = to_editable_json(&mut reader, &bytes, None).expect("it names a schema");
+        let bytes = wire::frame(
+            7,
+            &schema.encode(&record, JsonForm::HumanReadable).expect("the record should match the schema"),
+        );
+        let json = to_editable_json(&mut reader, &bytes, None).expect("the bytes should reference a schema");
         assert!(json.is_lossless && json.text.contains("9007199254740993") && json.text.contains(r#""note":"a""#));
         assert_eq!(encode_edited_json(&mut reader, &json.text, &bytes, None), Ok(bytes.clone()));
-        let edited = encode_edited_json(&mut reader, &json.text.replace("993", "995"), &bytes, None).expect("it fits");
+        let edited = encode_edited_json(&mut reader, &json.text.replace("993", "995"), &bytes, None)
+            .expect("the record should match the schema");
         let again = schema.decode(&edited[5..], JsonForm::HumanReadable).expect("Avro");
         assert_eq!((again["id"].as_i64(), again["note"].as_str()), (Some(9_007_199_254_740_995), Some("a")));
         assert!(encode_edited_json(&mut reader, r#"{"id":"x"}"#, &bytes, None).is_err());
@@ -119,10 +123,13 @@ mod tests {
     #[test]
     fn ambiguous_union_value_includes_its_type_name() {
         let mut reader = reader(SchemaType::Avro, AVRO);
-        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
+        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("the schema should parse");
         let record = json!({"id": 1, "note": {"bytes": "a"}, "tags": {}});
-        let bytes = wire::frame(7, &schema.encode(&record, JsonForm::HumanReadable).expect("it fits"));
-        let json = to_editable_json(&mut reader, &bytes, None).expect("it names a schema");
+        let bytes = wire::frame(
+            7,
+            &schema.encode(&record, JsonForm::HumanReadable).expect("the record should match the schema"),
+        );
+        let json = to_editable_json(&mut reader, &bytes, None).expect("the bytes should reference a schema");
         assert!(json.is_lossless && json.text.contains(r#"{"bytes":"a"}"#), "{}", json.text);
         assert_eq!(encode_edited_json(&mut reader, &json.text, &bytes, None), Ok(bytes));
     }
@@ -134,16 +141,19 @@ mod tests {
         // The second message with b = 5, then the same message with an unknown field 9.
         let known = wire::frame(7, &[wire::indexes(&[1]), vec![0x10, 5]].concat());
         let unknown = [known.clone(), vec![0x48, 1]].concat();
-        assert!(to_editable_json(&mut reader, &known, None).expect("a message").is_lossless);
-        assert!(!to_editable_json(&mut reader, &unknown, None).expect("a message").is_lossless);
+        assert!(to_editable_json(&mut reader, &known, None).expect("the message should decode").is_lossless);
+        assert!(!to_editable_json(&mut reader, &unknown, None).expect("the message should decode").is_lossless);
         let edited = encode_edited_json(&mut reader, r#"{"b":"6"}"#, &known, None);
         assert_eq!(edited, Ok([&known[..known.len() - 1], &[6]].concat()));
     }
 
     #[test]
     fn different_data_is_detected() {
-        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
-        let data = |id: i64| encode(&schema, &[], &json!({"id": id, "note": null, "tags": {}})).expect("it fits");
+        let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("the schema should parse");
+        let data = |id: i64| {
+            encode(&schema, &[], &json!({"id": id, "note": null, "tags": {}}))
+                .expect("the record should match the schema")
+        };
         assert!(is_same_data(&schema, &data(1), &data(1)) && !is_same_data(&schema, &data(1), &data(2)));
     }
 }

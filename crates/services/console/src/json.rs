@@ -191,8 +191,12 @@ mod tests {
     #[test]
     fn values_are_returned_verbatim() {
         let json = r#" {"a" : 1.10, "b":{"a":[1,{"c":"x\"}"},{"c":null}]}, "a":2} "#;
-        assert_eq!(find_all(json, &[name("a")]), ["1.10", "2"], "a name may stand there twice");
-        assert_eq!(find_all(json, &[name("b"), name("a"), name("c")]), [r#""x\"}""#, "null"], "of all elements");
+        assert_eq!(find_all(json, &[name("a")]), ["1.10", "2"], "duplicate field names should all be found");
+        assert_eq!(
+            find_all(json, &[name("b"), name("a"), name("c")]),
+            [r#""x\"}""#, "null"],
+            "all array elements should be searched"
+        );
         assert_eq!(find_all(json, &[name("b"), name("a"), PathStep::Index(0)]), ["1"]);
         assert_eq!(find_all(json, &[name("b"), name("a"), PathStep::Index(3)]), [""; 0]);
         assert_eq!(find_all("[]", &[name("a")]), [""; 0]);
@@ -246,6 +250,6 @@ mod tests {
         let deep = "[".repeat(1_000_000);
         assert_eq!(find_all(&deep, &[name("a")]), [""; 0]);
         let closed = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
-        assert_eq!(find_all(&closed, &[name("a")]), [""; 0], "the stack is not filled");
+        assert_eq!(find_all(&closed, &[name("a")]), [""; 0], "deep nesting should not overflow the stack");
     }
 }

@@ -147,7 +147,7 @@ pub(crate) struct UserContext {
 }
 
 impl Service {
-    /// Returns the console's own client, which has the permissions of users who need not log in.
+    /// Returns the console's own client, which has the permissions of users who are not logged in.
     async fn service_client(&self) -> Result<&Client, HttpError> {
         let connect = async || {
             let security = self.cluster.security.clone();

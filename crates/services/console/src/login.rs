@@ -80,7 +80,10 @@ pub(crate) async fn renew(service: &Service, session: &str) {
     match service.pending_logins.renew(oidc, &renewal).await {
         Ok(next) => service.sessions.borrow_mut().replace_token(session, next),
         Err(failure) => {
-            tracing::info!(reason = failure.message(), "failed to refresh the token; the session will end when it expires")
+            tracing::info!(
+                reason = failure.message(),
+                "failed to refresh the token; the session will end when it expires"
+            )
         }
     }
 }

@@ -163,7 +163,7 @@ mod tests {
             hidden(r#"[{"card":1},{"who":{"email":"x"}}]"#),
             r#"[{"card":"(hidden)"},{"who":{"email":"(hidden)"}}]"#
         );
-        assert_eq!(hidden(r#"{"card":1} {"card":2}"#), r#""(hidden)""#, "it is no JSON");
+        assert_eq!(hidden(r#"{"card":1} {"card":2}"#), r#""(hidden)""#, "the value is not valid JSON");
         assert_eq!(hidden("card=4242"), r#""(hidden)""#);
         assert_eq!(&*topic_masks.header("user", b"me"), br#""(hidden)""#);
         assert_eq!(

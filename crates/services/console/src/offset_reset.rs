@@ -205,13 +205,13 @@ mod tests {
     #[test]
     fn reset_targets_are_clamped_to_the_log() {
         let at = PartitionOffsets { start: 10, end: 100, committed: Some(50), target_offset: Some(70) };
-        let to = |target| OffsetResetTarget::read(&target).expect("a target").offset(&at);
+        let to = |target| OffsetResetTarget::read(&target).expect("the target should parse").offset(&at);
         assert_eq!((to(json!("earliest")), to(json!("latest"))), (Some(10), Some(100)));
         assert_eq!((to(json!({"offset": 5})), to(json!({"offset": 500}))), (Some(10), Some(100)));
         assert_eq!((to(json!({"shift": -20})), to(json!({"shift": i64::MAX}))), (Some(30), Some(100)));
         assert_eq!((to(json!({"time": 5})), to(json!({"group": "other"}))), (Some(70), Some(70)));
         let empty = PartitionOffsets { committed: None, target_offset: None, ..at };
-        assert_eq!(OffsetResetTarget::Shift(1).offset(&empty), None, "nothing is committed that could shift");
+        assert_eq!(OffsetResetTarget::Shift(1).offset(&empty), None, "there is no committed offset to shift");
         assert_eq!(OffsetResetTarget::Group("g".to_owned()).offset(&empty), None);
         assert_eq!(OffsetResetTarget::Time(5).offset(&PartitionOffsets { target_offset: Some(-1), ..at }), Some(100));
     }

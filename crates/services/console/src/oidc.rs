@@ -62,7 +62,8 @@ struct Endpoints {
 
 impl Endpoints {
     fn read(document: &[u8], issuer: &str) -> Result<Endpoints, String> {
-        let document: Value = serde_json::from_slice(document).map_err(|error| format!("it is no JSON: {error}"))?;
+        let document: Value = serde_json::from_slice(document)
+            .map_err(|error| format!("the discovery document is not valid JSON: {error}"))?;
         let text = |name: &str| document[name].as_str().unwrap_or_default();
         if text("issuer").trim_end_matches('/') != issuer.trim_end_matches('/') {
             return Err(format!("the discovery document has a different issuer: `{}`", text("issuer")));

@@ -38,7 +38,7 @@ fn notice(weight: &str, subject: &str, text: String, next: String, page: String)
     json!({"severity": weight, "subject": subject, "text": text, "next": next, "page": page})
 }
 
-/// Returns the cluster's health problems. Many partitions with the same cause become one note.
+/// Returns notices for the cluster's health problems. Many partitions with the same cause become one notice.
 fn health_notices(health: &ClusterHealth) -> Vec<Value> {
     let mut by_cause: BTreeMap<(&str, &str), Vec<&HealthProblem>> = BTreeMap::new();
     health
@@ -62,7 +62,7 @@ fn health_notices(health: &ClusterHealth) -> Vec<Value> {
     notices
 }
 
-/// Returns notes on disks that need attention, and the used fraction of the fullest disk, from 0 to 1.
+/// Returns notices for disks that need attention, and the used fraction of the fullest disk, from 0 to 1.
 async fn disk_notices(ctx: &UserContext) -> Result<(Vec<Value>, Option<f64>), Error> {
     let (mut notices, mut fullest) = (Vec::new(), None);
     let brokers: Vec<i32> = ctx.client.metadata().brokers.keys().copied().collect();
@@ -95,14 +95,17 @@ async fn disk_notices(ctx: &UserContext) -> Result<(Vec<Value>, Option<f64>), Er
     Ok((notices, fullest))
 }
 
-/// Returns a note if a group needs attention: it has lag and no members, or its lag is growing.
+/// Returns a notice if a group needs attention: it has lag and no members, or its lag is growing.
 fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
     let records = lag["records"].as_i64().filter(|records| *records > 0)?;
     let page = format!("/groups/{group}");
-    let count_text =
-        if lag["is_upper_bound"] == true { format!("up to {}", format_thousands(records)) } else { format_thousands(records) };
+    let count_text = if lag["is_upper_bound"] == true {
+        format!("up to {}", format_thousands(records))
+    } else {
+        format_thousands(records)
+    };
     if state.eq_ignore_ascii_case("empty") {
-        let text = format!("has {count_text} records to read, and no member that reads them");
+        let text = format!("has a lag of {count_text} records and no members");
         return Some(notice(
             "warning",
             group,
@@ -113,8 +116,8 @@ fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
     }
     (lag["trend"]["state"] == "falling_behind").then(|| {
         let text = format!(
-            "has {count_text} records to read, and {}",
-            lag["trend"]["text"].as_str().unwrap_or("falls behind")
+            "has a lag of {count_text} records and {}",
+            lag["trend"]["text"].as_str().unwrap_or("is falling behind")
         );
         notice("warning", group, text, "check which partition and member have the most lag".to_owned(), page)
     })
@@ -139,7 +142,7 @@ mod tests {
     fn partitions_with_the_same_cause_share_one_note() {
         let problem = |number: usize| HealthProblem {
             subject: format!("rides-{number}"),
-            reason: "lacks a replica in sync: broker 3 does not serve".to_owned(),
+            reason: "is under-replicated: broker 3 does not serve".to_owned(),
             fix: "start broker 3".to_owned(),
         };
         let health = |count| ClusterHealth {
@@ -164,7 +167,7 @@ mod tests {
 
     #[test]
     fn lagging_group_is_reported_if_empty_or_falling_behind() {
-        let lag = |records, trend| json!({"records": records, "is_upper_bound": false, "trend": {"state": trend, "text": "falls behind by 3 s a minute"}});
+        let lag = |records, trend| json!({"records": records, "is_upper_bound": false, "trend": {"state": trend, "text": "is falling behind by 3 s per minute"}});
         assert_eq!(reader("g", "Empty", &lag(0, "caught_up")), None);
         assert_eq!(reader("g", "Stable", &lag(5, "keeping_up")), None);
         assert!(
@@ -174,6 +177,6 @@ mod tests {
                 .contains("no member")
         );
         let notices = reader("g", "Stable", &lag(5, "falling_behind")).expect("told");
-        assert_eq!(notices["text"], "has 5 records to read, and falls behind by 3 s a minute");
+        assert_eq!(notices["text"], "has a lag of 5 records and is falling behind by 3 s per minute");
     }
 }

@@ -50,12 +50,13 @@ pub(crate) async fn write(service: &Service, ctx: &UserContext, topic: &str, bod
     };
     let number = |name: &str| match &body[name] {
         Value::Null => Ok(None),
-        input => {
-            input.as_i64().map(Some).ok_or_else(|| HttpError::bad_request(format!("`{name}` is no number: {input}")))
-        }
+        input => input
+            .as_i64()
+            .map(Some)
+            .ok_or_else(|| HttpError::bad_request(format!("`{name}` must be a number, not {input}"))),
     };
     let partition = number("partition")?.map(i32::try_from).transpose();
-    let partition = partition.map_err(|_| HttpError::bad_request("there is no such partition"))?;
+    let partition = partition.map_err(|_| HttpError::bad_request("the partition number is out of range"))?;
     let timestamp = number("timestamp")?.unwrap_or_else(now_ms);
     let written = send(ctx, topic, partition, &OwnedRecord { timestamp, key, value, headers }).await?;
     Ok(ok(&json!({"partition": written.partition, "offset": response::json_integer(written.offset)})))
@@ -80,7 +81,7 @@ fn key_or_value_bytes(
     })?;
     let header = record.headers.iter().find(|(known, _)| known == schema).and_then(|(_, value)| value.as_deref());
     let rewritten = editing::encode_edited_json(&mut service.reader.borrow_mut(), text, original, header);
-    rewritten.map(Some).map_err(|reason| HttpError::new(422, format!("the {name} does not fit its schema: {reason}")))
+    rewritten.map(Some).map_err(|reason| HttpError::new(422, format!("the {name} does not match its schema: {reason}")))
 }
 
 async fn send(
@@ -124,7 +125,7 @@ fn parse_position(partition: &Value, offset: &Value) -> Option<PartitionAndOffse
 
 /// Decodes `{"text": ".."}`, `{"base64": ".."}`, or null. Null means no bytes, which differs from the text `null`.
 fn bytes(name: &str, input: &Value) -> Result<Option<Vec<u8>>, HttpError> {
-    let invalid = || HttpError::bad_request(format!("`{name}` is null, {{\"text\": ..}} or {{\"base64\": ..}}"));
+    let invalid = || HttpError::bad_request(format!("`{name}` must be null, {{\"text\": ..}} or {{\"base64\": ..}}"));
     match (input, input["text"].as_str(), input["base64"].as_str()) {
         (Value::Null, ..) => Ok(None),
         (_, Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
@@ -137,7 +138,7 @@ fn parse_headers(input: &Value) -> Result<Headers, HttpError> {
     let invalid = || HttpError::bad_request("`headers` must be a list of {\"name\": .., \"value\": ..}");
     let header = |header: &Value| {
         let name = header["name"].as_str().ok_or_else(invalid)?;
-        Ok((name.to_owned(), bytes("value of a header", &header["value"])?))
+        Ok((name.to_owned(), bytes("header value", &header["value"])?))
     };
     input.as_array().ok_or_else(invalid)?.iter().map(header).collect()
 }
@@ -148,7 +149,7 @@ pub(crate) async fn redrive(service: &Service, ctx: &UserContext, topic: &str, b
     let records = body["records"].as_array().ok_or_else(invalid)?;
     if records.len() > MAX_REDRIVE_RECORDS {
         return Err(HttpError::bad_request(format!(
-            "at most {MAX_REDRIVE_RECORDS} records can be sent back per request, got {}",
+            "at most {MAX_REDRIVE_RECORDS} records can be redriven per request, got {}",
             records.len()
         )));
     }
@@ -184,7 +185,7 @@ async fn redrive_one(
     dead_letter: &OwnedRecord,
     executes: bool,
 ) -> Result<(String, Option<i32>, Option<i64>), HttpError> {
-    let none = || HttpError::new(422, "its headers do not say where it came from");
+    let none = || HttpError::new(422, "the record's headers do not identify its source topic");
     let origin = dead_letters::origin(&dead_letter.headers).ok_or_else(none)?;
     let masks = &service.settings.masks;
     if !masks.for_topic(topic).is_empty() && masks.for_topic(&origin.topic).is_empty() {
@@ -211,12 +212,13 @@ async fn restore_original(
 ) -> Result<OwnedRecord, HttpError> {
     if origin.needs_original() {
         let (Some(partition), Some(offset)) = (origin.partition, origin.offset) else {
-            return Err(HttpError::new(422, "its headers do not identify the original record"));
+            return Err(HttpError::new(422, "the record's headers do not identify the original record"));
         };
         let position = (partition, offset);
         let found: BTreeMap<PartitionAndOffset, OwnedRecord> =
             read(ctx, &origin.topic, &BTreeSet::from([position])).await?;
-        let not_found = || HttpError::new(404, format!("{}-{partition} has no offset {offset} any more", origin.topic));
+        let not_found =
+            || HttpError::new(404, format!("{}-{partition} no longer has a record at offset {offset}", origin.topic));
         return found.into_values().next().ok_or_else(not_found);
     }
     Ok(OwnedRecord {
@@ -226,7 +228,10 @@ async fn restore_original(
     })
 }
 
-#[expect(clippy::disallowed_methods, reason = "the console is an edge: a record without a time gets the present one")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the console is not simulated; a record without a timestamp gets the current time"
+)]
 pub(crate) fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))

@@ -114,7 +114,7 @@ pub(crate) fn to_hex(bytes: &[u8]) -> String {
 pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     let value = &*part.bytes;
     if value == b"null" && part.schema.is_none() {
-        return Some("the text null, which is no deletion");
+        return Some("the text null, not a tombstone");
     }
     if part.format() == "text" || part.format() == "binary" {
         return None;
@@ -123,11 +123,11 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     let has = |name: &str| json::field(value, name).is_some();
     if has("op") && has("source") {
         return Some(match json::field(value, "op").map(json::text).as_deref() {
-            Some("c") => "Debezium: a row was added",
-            Some("u") => "Debezium: a row was changed",
-            Some("d") => "Debezium: a row was deleted",
-            Some("r") => "Debezium: a row of the first snapshot",
-            Some("t") => "Debezium: a table was truncated",
+            Some("c") => "Debezium: row inserted",
+            Some("u") => "Debezium: row updated",
+            Some("d") => "Debezium: row deleted",
+            Some("r") => "Debezium: snapshot row",
+            Some("t") => "Debezium: table truncated",
             _ => "Debezium",
         });
     }
@@ -137,7 +137,9 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     if has("__faust") {
         return Some("Faust");
     }
-    json::field(&part.bytes, "payload").and(json::field(&part.bytes, "schema")).map(|_| "Connect, with its schema")
+    json::field(&part.bytes, "payload")
+        .and(json::field(&part.bytes, "schema"))
+        .map(|_| "Kafka Connect JSON with schema")
 }
 
 /// Decodes one topic's records for display, applying schemas and masks.
@@ -273,11 +275,11 @@ mod tests {
     #[test]
     fn well_known_payloads_are_labeled() {
         for (value, name) in [
-            (r#"{"before":null,"after":{"id":1},"source":{},"op":"c"}"#, Some("Debezium: a row was added")),
-            (r#"{"schema":{},"payload":{"op":"d","source":{}}}"#, Some("Debezium: a row was deleted")),
-            (r#"{"schema":{},"payload":{"a":1}}"#, Some("Connect, with its schema")),
+            (r#"{"before":null,"after":{"id":1},"source":{},"op":"c"}"#, Some("Debezium: row inserted")),
+            (r#"{"schema":{},"payload":{"op":"d","source":{}}}"#, Some("Debezium: row deleted")),
+            (r#"{"schema":{},"payload":{"a":1}}"#, Some("Kafka Connect JSON with schema")),
             (r#"{"id":"1","source":"/a","specversion":"1.0","type":"t"}"#, Some("CloudEvents")),
-            ("null", Some("the text null, which is no deletion")),
+            ("null", Some("the text null, not a tombstone")),
             (r#"{"a":1}"#, None),
             ("hello", None),
         ] {

@@ -21,7 +21,7 @@ pub(crate) struct PartitionScan {
 }
 
 impl PartitionScan {
-    /// Creates a walk from the newest offset backward, starting with a window of `first` offsets.
+    /// Creates a scan from the newest offset backward, starting with a window of `first` offsets.
     pub(crate) fn backwards(offsets: Range<i64>, first: i64) -> PartitionScan {
         PartitionScan { remaining: offsets, window: first.max(1) }
     }
@@ -89,14 +89,14 @@ mod tests {
             walk.has_read(&window, 1_000);
         }
         assert_eq!(end, 5);
-        assert_eq!(sizes, [50, 400, 3_200, 6_345], "they grow, not all at once");
+        assert_eq!(sizes, [50, 400, 3_200, 6_345], "windows should grow gradually");
         assert_eq!(PartitionScan::backwards(5..5, 50).next(), None);
     }
 
     #[test]
     fn window_shrinks_for_large_records() {
         let mut walk = PartitionScan::backwards(0..1_000, 50);
-        let window = walk.next().expect("there are offsets");
+        let window = walk.next().expect("there should be a first window");
         walk.has_read(&window, 800 << 20);
         assert_eq!(walk.next(), Some(946..950));
     }
@@ -106,7 +106,7 @@ mod tests {
         let mut newest = NewestMatches::new(2);
         assert!(newest.try_insert(10, 0, 0) && newest.accepts_older_than(1));
         assert!(newest.try_insert(20, 1, 0) && !newest.accepts_older_than(10));
-        assert!(!newest.try_insert(5, 2, 0), "it is older than both");
+        assert!(!newest.try_insert(5, 2, 0), "a match older than both others should be rejected");
         assert!(newest.try_insert(15, 2, 1) && newest.accepts_older_than(16) && !newest.accepts_older_than(15));
     }
 }

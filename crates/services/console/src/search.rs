@@ -93,7 +93,9 @@ pub(crate) async fn handle_search(
         match searched {
             Ok(()) => {}
             Err(SearchAbort::Disconnected) => tracing::debug!(topic, "search canceled by the client"),
-            Err(SearchAbort::Failed(failure)) => drop(send_line(&lines, &json!({"error_message": failure.message()})).await),
+            Err(SearchAbort::Failed(failure)) => {
+                drop(send_line(&lines, &json!({"error_message": failure.message()})).await)
+            }
         }
     });
     Ok(Response { status: 200, content_type: Some(NDJSON_CONTENT_TYPE.to_owned()), body }.into())
@@ -244,8 +246,9 @@ impl Search<'_> {
     }
 }
 
-/// Scans raw batches for the needle. Returns their earliest base timestamp if none can match. Returns `None` if the
-/// records must be decoded, because the needle may be present or the batches are compressed or corrupt.
+/// Scans raw batches for the prefilter's substring. Returns their earliest base timestamp if none can match. Returns
+/// `None` if the records must be decoded, because the substring may be present or the batches are compressed or
+/// corrupt.
 fn try_skip_batches(bytes: &[u8], needle: &SubstringPrefilter) -> Option<i64> {
     if !needle.rules_out(bytes) {
         return None;

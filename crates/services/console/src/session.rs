@@ -94,7 +94,7 @@ mod tests {
         let later = now + IDLE_MAX - Duration::from_secs(1);
         assert_eq!(sessions.credentials(later, &name), Some(alice()));
         let used = later + IDLE_MAX - Duration::from_secs(1);
-        assert!(sessions.credentials(used, &name).is_some(), "it was used since");
+        assert!(sessions.credentials(used, &name).is_some(), "using a session should extend it");
         assert!(sessions.credentials(used + IDLE_MAX, &name).is_none());
         sessions.end(&name);
         assert!(sessions.credentials(now, &name).is_none() && sessions.credentials(now, "").is_none());

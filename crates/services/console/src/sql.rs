@@ -59,7 +59,7 @@ pub(crate) fn execute(
                 Ok(()) => json!({"end": {}}),
                 Err(error) => json!({"error_message": error.to_string()}),
             },
-            // A streaming query may produce no row whose write would reveal the disconnect.
+            // A streaming query may produce no rows, so a failed write cannot be relied on to detect the disconnect.
             () = lines.closed() => return,
         };
         // Ignore the error if the client has disconnected.

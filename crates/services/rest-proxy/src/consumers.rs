@@ -537,7 +537,7 @@ fn mutually_exclusive_error() -> ProxyError {
 fn topic_partition(json: &Value) -> Result<TopicPartition, ProxyError> {
     let partition = json.get("partition").and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
     let tp = json.get("topic").and_then(Value::as_str).map(str::to_owned).zip(partition);
-    tp.ok_or_else(|| ProxyError::new(422, "a partition has a `topic` and a `partition`"))
+    tp.ok_or_else(|| ProxyError::new(422, "each partition must have `topic` and `partition` fields"))
 }
 
 fn partitions(body: &Value, name: &str) -> Result<Vec<TopicPartition>, ProxyError> {
@@ -547,7 +547,7 @@ fn partitions(body: &Value, name: &str) -> Result<Vec<TopicPartition>, ProxyErro
 fn offsets(body: &Value) -> Result<Vec<(TopicPartition, i64)>, ProxyError> {
     let offset = |json: &Value| {
         let offset = json.get("offset").and_then(Value::as_i64);
-        Ok((topic_partition(json)?, offset.ok_or_else(|| ProxyError::new(422, "an offset is missing"))?))
+        Ok((topic_partition(json)?, offset.ok_or_else(|| ProxyError::new(422, "`offset` is missing"))?))
     };
     body.get("offsets").and_then(Value::as_array).into_iter().flatten().map(offset).collect()
 }

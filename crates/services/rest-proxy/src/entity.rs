@@ -179,7 +179,7 @@ impl Proxy {
         let unreadable = |reason: String| {
             ProxyError::new(
                 UNREADABLE_RECORD_CODE,
-                format!("Kafka error: a record cannot be read as {}: {reason}", format.name()),
+                format!("Kafka error: failed to decode a record as {}: {reason}", format.name()),
             )
         };
         match format {
@@ -195,7 +195,7 @@ impl Proxy {
                         *reader = Reader::new(self.schemas().await.read().await?);
                         let found =
                             reader.split_schema_and_payload(bytes, header).map_err(|reason| unreadable(reason.0))?;
-                        found.ok_or_else(|| unreadable("it names no schema".to_owned()))?
+                        found.ok_or_else(|| unreadable("the record does not reference a schema".to_owned()))?
                     }
                 };
                 let (schema, data) = found;

@@ -79,7 +79,7 @@ impl ProduceStream<'_> {
             if let Some(reason) = error {
                 self.flush().await?;
                 return self
-                    .send_response(ProxyError::new(400, format!("the body is not JSON: {reason}")).json())
+                    .send_response(ProxyError::new(400, format!("the request body is not valid JSON: {reason}")).json())
                     .await;
             }
             self.flush().await?;
@@ -158,7 +158,7 @@ impl ProduceStream<'_> {
         let format = match text("type") {
             Some(name) => Some(Format::parse(name).ok_or_else(|| {
                 let all = "BINARY, AVRO, JSON, JSONSCHEMA, PROTOBUF, STRING";
-                ProxyError::new(400, format!("there is no type {name}: expected one of [{all}]"))
+                ProxyError::new(400, format!("unknown type {name}: expected one of [{all}]"))
             })?),
             None => None,
         };
@@ -266,7 +266,10 @@ fn parse_headers(object: &Value) -> Result<Headers, ProxyError> {
     object.get("headers").and_then(Value::as_array).into_iter().flatten().map(header).collect()
 }
 
-#[expect(clippy::disallowed_methods, reason = "the proxy is an edge: a record without a time gets the present one")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the proxy is not simulated; a record without a timestamp gets the current time"
+)]
 pub(crate) fn now() -> prost_types::Timestamp {
     let now = prost_types::Timestamp::from(std::time::SystemTime::now());
     // Kafka timestamps have millisecond precision.
@@ -285,6 +288,6 @@ mod tests {
         let (objects, consumed, error) = read(held, true);
         assert_eq!((objects.len(), consumed, error.is_some()), (2, 16, true), "the body ended inside an object");
         let (objects, _, error) = read(br#"{"a": 1} x {"a": 2}"#, false);
-        assert_eq!((objects.len(), error.is_some()), (1, true), "nothing is taken after a mistake");
+        assert_eq!((objects.len(), error.is_some()), (1, true), "nothing should be parsed after a syntax error");
     }
 }

@@ -127,6 +127,5 @@ pub(crate) fn parse_number_param<T: std::str::FromStr>(
     value: Option<&str>,
 ) -> Result<Option<T>, ProxyError> {
     let number = value.map(str::parse).transpose();
-    number
-        .map_err(|_| ProxyError::new(400, format!("`{name}` is {}, and has to be a number", value.unwrap_or_default())))
+    number.map_err(|_| ProxyError::new(400, format!("`{name}` must be a number, not {}", value.unwrap_or_default())))
 }

@@ -129,7 +129,7 @@ impl V2Request<'_> {
             return Err(ProxyError::new(422, "the body must not be null (was null)"));
         }
         serde_json::from_slice(&self.body)
-            .map_err(|error| ProxyError::new(400, format!("the body is not JSON: {error}")))
+            .map_err(|error| ProxyError::new(400, format!("the request body is not valid JSON: {error}")))
     }
 
     async fn partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {

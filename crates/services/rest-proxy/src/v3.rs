@@ -48,7 +48,8 @@ impl V3Request<'_> {
     /// Parses the body, rejecting fields that are not in `known`.
     fn json(&self, known: &[&str]) -> Result<Value, ProxyError> {
         let json = serde_json::from_slice(self.body);
-        let json = json.map_err(|error| ProxyError::new(400, format!("the body is not JSON: {error}")))?;
+        let json =
+            json.map_err(|error| ProxyError::new(400, format!("the request body is not valid JSON: {error}")))?;
         check_known_fields(&json, known)?;
         Ok(json)
     }
@@ -389,5 +390,5 @@ fn parse_config_changes(list: Option<&Value>) -> Result<BTreeMap<String, Option<
 fn parse_number_field<T: TryFrom<i64>>(body: &Value, name: &str) -> Result<Option<T>, ProxyError> {
     let Some(value) = body.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
     let number = value.as_i64().and_then(|number| T::try_from(number).ok());
-    number.map(Some).ok_or_else(|| ProxyError::new(400, format!("{name} cannot be {value}")))
+    number.map(Some).ok_or_else(|| ProxyError::new(400, format!("invalid value {value} for {name}")))
 }

@@ -19,7 +19,7 @@ const SCHEMAS: usize = 10_000;
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [mode, count] = &arguments[..] else { panic!("usage: cost check|check-lz4|check-zstd|load|look-up COUNT") };
-    let count: usize = count.parse().expect("COUNT is a number");
+    let count: usize = count.parse().expect("COUNT should be a number");
     match mode.as_str() {
         "check" => check(count, Compression::NONE),
         "check-lz4" => check(count, Compression::new(Codec::Lz4)),
@@ -39,14 +39,14 @@ fn main() {
                 let path = format!("/schemas/ids/{}", number * 7 % SCHEMAS + 1);
                 let request = Request { method: "GET", path: &path, ..Request::default() };
                 let RouteOutcome::Respond(response) = respond(&state, "cluster", &request) else {
-                    panic!("nothing changes")
+                    panic!("a lookup should not change the state")
                 };
                 assert_eq!(response.status, 200);
                 bytes += response.body.len();
             }
             println!("{count} look-ups, {bytes} bytes");
         }
-        other => panic!("{other} is nothing that is measured"),
+        other => panic!("unknown benchmark mode {other}"),
     }
 }
 
@@ -62,7 +62,7 @@ fn register_subjects(count: usize) -> (State, Records) {
         let text = format!("{{\"type\":\"record\",\"name\":\"R\",\"fields\":[{}]}}", fields.join(","));
         let schema = NewSchema { text, ..NewSchema::default() };
         let change = Change::Register { subject: format!("topic-{number}-value"), schema, normalize: false };
-        for record in state.plan_change(&change).expect("a schema").records {
+        for record in state.plan_change(&change).expect("the schema should register").records {
             state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             records.push((record.key, record.value));
         }
@@ -78,7 +78,7 @@ fn check(count: usize, compression: Compression) {
         builder.append(&NewRecord { timestamp: Timestamp(number), key: None, value: Some(&value), headers: &[] });
     }
     let bytes = builder.build();
-    let (batch, _) = BatchView::parse(&bytes).expect("a batch");
+    let (batch, _) = BatchView::parse(&bytes).expect("the batch should parse");
     let (mut scratch, mut rejected) = (Scratch::default(), 0);
     for _ in 0..count / BATCH {
         let mut validator = schema_id_validator(state.clone(), "topic-7000", (false, true));
@@ -88,5 +88,5 @@ fn check(count: usize, compression: Compression) {
         };
         batch.for_each_record(&mut scratch, 1 << 20, visit).expect("records");
     }
-    println!("{count} records, {rejected} refused");
+    println!("{count} records, {rejected} rejected");
 }

@@ -24,7 +24,7 @@ impl Schema {
             }
             Schema::Avro(schema) => Ok(schema.to_json(&schema.decode(data)?, form)),
             Schema::Json(_) => {
-                serde_json::from_slice(data).map_err(|error| Invalid(format!("the data is not JSON: {error}")))
+                serde_json::from_slice(data).map_err(|error| Invalid(format!("the data is not valid JSON: {error}")))
             }
             Schema::Protobuf(schema) => {
                 let indexes = wire::read_message_indexes(data)
@@ -41,7 +41,7 @@ impl Schema {
     pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, Invalid> {
         match self {
             Schema::Avro(schema) if schema.is_plain_bytes() => {
-                let text = json.as_str().ok_or_else(|| Invalid("expected bytes as a text string".to_owned()))?;
+                let text = json.as_str().ok_or_else(|| Invalid("expected the bytes as a JSON string".to_owned()))?;
                 text.chars()
                     .map(|c| {
                         u8::try_from(u32::from(c))
@@ -91,7 +91,7 @@ impl Reader {
         header: Option<&[u8]>,
     ) -> Result<Option<SchemaAndPayload>, Invalid> {
         if let Some((guid, indexes)) = header.and_then(wire::split_header_guid) {
-            let id = self.id_for_guid(guid).ok_or_else(|| Invalid(format!("no schema {guid} is registered")))?;
+            let id = self.id_for_guid(guid).ok_or_else(|| Invalid(format!("schema {guid} is not registered")))?;
             return Ok(Some((self.schema(id)?, [indexes, bytes].concat())));
         }
         match wire::split_schema_id(bytes) {
@@ -129,7 +129,7 @@ mod tests {
     /// Regression test: the last digit of such a number used to change on each round trip.
     #[test]
     fn long_numbers_are_stable_across_round_trips() {
-        let schema = Schema::parse(SchemaType::Json, "{}", &[]).expect("a schema");
+        let schema = Schema::parse(SchemaType::Json, "{}", &[]).expect("the schema should parse");
         let text = format!("[1{}.5]", "6".repeat(128));
         let read = schema.decode(text.as_bytes(), JsonForm::HumanReadable).expect("JSON");
         let again = schema

@@ -49,15 +49,18 @@ impl SubjectValidator {
             let is_known = state.schema_by_guid(&guid.to_string()).is_ok_and(|(_, ids)| {
                 ids.iter().any(|(context, id)| context_of(subject) == context && state.has(subject, *id))
             });
-            return (!is_known).then(|| format!("its {purpose} has the schema {guid}, which subject {subject} lacks"));
+            return (!is_known)
+                .then(|| format!("the {purpose} uses schema {guid}, which is not registered under subject {subject}"));
         }
         match found {
             Some(id) if state.has(subject, id) => {
                 self.last_valid_id = found;
                 None
             }
-            Some(id) => Some(format!("its {purpose} has the schema id {id}, which subject {subject} lacks")),
-            None => Some(format!("its {purpose} names no schema, but must use one from subject {subject}")),
+            Some(id) => {
+                Some(format!("the {purpose} uses schema ID {id}, which is not registered under subject {subject}"))
+            }
+            None => Some(format!("the {purpose} has no schema ID, but must use a schema from subject {subject}")),
         }
     }
 }
@@ -76,7 +79,7 @@ mod tests {
         for (subject, text) in [("rides-value", "int"), ("other-value", "string"), ("rides-key", "string")] {
             let schema = NewSchema { text: format!("\"{text}\""), ..NewSchema::default() };
             let change = Change::Register { subject: subject.to_owned(), schema, normalize: false };
-            for record in state.plan_change(&change).expect("a schema").records {
+            for record in state.plan_change(&change).expect("the schema should register").records {
                 state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             }
         }
@@ -93,7 +96,7 @@ mod tests {
             builder.append(&NewRecord { timestamp: Timestamp(1), key: *key, value: *value, headers });
         }
         let bytes = builder.build();
-        let (batch, _) = BatchView::parse(&bytes).expect("a batch");
+        let (batch, _) = BatchView::parse(&bytes).expect("the batch should parse");
         let (mut validator, mut messages) = (schema_id_validator(state_with_schemas(), "rides", parts), Vec::new());
         let visit = |record: &record::RecordView<'_>| {
             messages.push(validator(record).unwrap_or_default());
@@ -124,7 +127,7 @@ mod tests {
         );
         let is_rejected: Vec<bool> = found.iter().map(|reason| !reason.is_empty()).collect();
         assert_eq!(is_rejected, [false, true, false, true, false, false, true], "{found:#?}");
-        assert_eq!(found[1], "its value has the schema id 2, which subject rides-value lacks");
+        assert_eq!(found[1], "the value uses schema ID 2, which is not registered under subject rides-value");
     }
 
     #[test]

@@ -34,8 +34,8 @@ impl Schema {
     /// Returns an error if the text is not a valid JSON Schema or refers to a missing document.
     pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Invalid> {
         let document = |name: &str, source: &str| {
-            let json =
-                serde_json::from_str(source).map_err(|error| Invalid(format!("the schema is not JSON: {error}")))?;
+            let json = serde_json::from_str(source)
+                .map_err(|error| Invalid(format!("the schema is not valid JSON: {error}")))?;
             Ok(Document { name: name.to_owned(), json })
         };
         let mut documents = vec![document("", source)?];

@@ -72,7 +72,7 @@ impl Endpoint {
             Json::Object(types.iter().map(|kind| ((*kind).to_owned(), schema.clone())).collect())
         };
         let done = match self.response {
-            Some(response) => ("200", json!({"description": "The answer", "content": content(response)})),
+            Some(response) => ("200", json!({"description": "The response", "content": content(response)})),
             None => ("204", json!({"description": "Done"})),
         };
         let mut call = json!({

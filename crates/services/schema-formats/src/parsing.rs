@@ -5,7 +5,7 @@
 pub struct Import {
     /// The name that it is referred to by: an Avro type's full name, a `$ref`, or the path of a Protobuf import.
     pub name: String,
-    /// Its text.
+    /// The schema text.
     pub text: String,
 }
 

@@ -2,9 +2,9 @@
 
 use crate::registry::Guid;
 
-/// The header with the guid of a value's schema.
+/// The header with the GUID of a value's schema.
 pub const VALUE_HEADER: &str = "__value_schema_id";
-/// The header with the guid of a key's schema.
+/// The header with the GUID of a key's schema.
 pub const KEY_HEADER: &str = "__key_schema_id";
 
 /// Splits framed data into its schema ID and payload. The frame is a zero byte followed by a four-byte ID.

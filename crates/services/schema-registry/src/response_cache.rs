@@ -64,9 +64,9 @@ mod tests {
         let response = |status, bytes: usize| Response { status, ..Response::text(200, &"x".repeat(bytes)) };
         cache.insert("missing".to_owned(), &response(404, 1));
         cache.insert("one".to_owned(), &response(200, 1));
-        let found = cache.find("one").expect("it is kept");
-        assert!(matches!(&found.body, Body::Full(body) if &body[..] == b"x\n"), "the same text");
-        assert!(cache.find("missing").is_none(), "it may be there the next time");
+        let found = cache.find("one").expect("the response should be cached");
+        assert!(matches!(&found.body, Body::Full(body) if &body[..] == b"x\n"), "the cached body should be unchanged");
+        assert!(cache.find("missing").is_none(), "a not-found response should not be cached");
         cache.insert("large".to_owned(), &response(200, BYTES_MAX - 10));
         assert!(cache.find("one").is_none() && cache.find("large").is_some());
         cache.clear();

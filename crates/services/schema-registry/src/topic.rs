@@ -104,14 +104,14 @@ impl Topic {
     /// Waits until all records before `end` are applied.
     pub(crate) async fn wait_for_offset(&self, end: i64) -> Result<(), RegistryError> {
         let late =
-            || RegistryError::new(50003, format!("{TOPIC} cannot be read: check the registry's log and try again"));
+            || RegistryError::new(50003, format!("timed out reading {TOPIC}: check the registry's log and try again"));
         self.log.wait_until_applied(end, REQUEST_TIMEOUT).await.then_some(()).ok_or_else(late)
     }
 
     /// Waits until everything that any registry has written is applied.
     pub(crate) async fn catch_up(&self) -> Result<(), RegistryError> {
         let end = self.log.end().await;
-        let end = end.map_err(|error| RegistryError::new(50003, format!("{TOPIC} cannot be read: {error}")))?;
+        let end = end.map_err(|error| RegistryError::new(50003, format!("failed to read {TOPIC}: {error}")))?;
         self.wait_for_offset(end).await
     }
 

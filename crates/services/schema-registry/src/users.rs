@@ -176,7 +176,7 @@ impl Users {
         let cluster = match (login, &self.auth_config.anonymous) {
             (Some((logins, credentials)), _) => self.verify_credentials(logins, credentials).await.map(Some),
             (None, AnonymousPolicy::Rejected) => {
-                Err(RegistryError::new(401, "log in with a name and a password of the cluster"))
+                Err(RegistryError::new(401, "authentication required: log in with your Kafka username and password"))
             }
             (None, AnonymousPolicy::Client(cluster)) => Ok(Some(cluster.clone())),
             (None, AnonymousPolicy::Trusted) => Ok(None),
@@ -215,7 +215,7 @@ impl Users {
         host: IpAddr,
         key: String,
     ) -> Result<User, RegistryError> {
-        let unreachable = |error| RegistryError::new(50302, format!("the cluster cannot be reached: {error}"));
+        let unreachable = |error| RegistryError::new(50302, format!("failed to connect to the cluster: {error}"));
         let connect = async |bootstrap: &str, channel| {
             Client::connect(bootstrap, ClientOptions { channel, api_timeout: crate::topic::writer::REQUEST_TIMEOUT })
                 .await
@@ -249,7 +249,7 @@ impl Users {
         let unavailable =
             |message: String| RegistryError::new(50302, format!("authentication is currently unavailable: {message}"));
         let is_password = matches!(credentials, Credentials::Password { .. });
-        let credential_kind = if is_password { "a name and a password" } else { "a token" };
+        let credential_kind = if is_password { "a username and password" } else { "a token" };
         let mut last =
             RegistryError::new(401, format!("the cluster does not support authentication with {credential_kind}"));
         for mechanism in logins.mechanisms.iter().filter(|mechanism| mechanism.uses_password() == is_password) {
@@ -262,7 +262,7 @@ impl Users {
                         tracing::debug!(%reason, "HTTP login rejected");
                         last = RegistryError::new(
                             401,
-                            format!("authentication failed: the cluster knows no user with such {credential_kind}"),
+                            format!("authentication failed: the cluster rejected the login with {credential_kind}"),
                         );
                         break;
                     }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 #[derive(Debug, thiserror::Error)]
 pub enum AttachError {
     /// Standard input is not the node's socket, or the node has exited.
-    #[error("failed to reach the node, which must start this process: {0}")]
+    #[error("failed to connect to the node (this process must be started by a node): {0}")]
     Link(#[from] io::Error),
     /// The two executables are from different releases.
     #[error("the node runs version {0} and this executable is version {VERSION}: restart the node")]
@@ -104,7 +104,7 @@ impl Child {
 pub struct NodeLink(Mutex<BufReader<UnixStream>>);
 
 impl NodeLink {
-    /// Reports that this process serves its ports.
+    /// Reports that this process is serving its ports.
     pub fn report_ready(&self) {
         self.call(&NodeCall::Ready)
     }

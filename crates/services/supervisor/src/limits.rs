@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// The exit status of a process that has exceeded its memory limit.
 pub(crate) const OUT_OF_MEMORY_STATUS: i32 = 3;
-/// How often memory is checked. A process can overshoot its limit by what it touches in this time.
+/// How often memory is checked. A process can overshoot its limit by the memory that it touches in this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Makes the kernel kill this process when the thread that spawned it ends, even by `kill -9`.
@@ -25,7 +25,10 @@ pub fn exit_with_parent() -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if `/proc` is not mounted or the thread cannot be spawned.
-#[expect(clippy::disallowed_methods, reason = "the thread has no runtime, so that no busy task can delay it")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "this thread runs outside any async runtime, so that busy tasks cannot delay it"
+)]
 pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "1000") {
         tracing::debug!(%error, "failed to raise the OOM score");

@@ -75,7 +75,7 @@ pub trait NodeApi: Send + Sync {
 /// A call from a child. Each gets one response.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum NodeCall {
-    /// The child serves its ports. The response is `null`.
+    /// The child is serving its ports. The response is `null`.
     Ready,
     /// The response is a boolean.
     Authorize { api: Option<String>, action: OwnedAction },

@@ -152,7 +152,7 @@ impl Shared {
             }
             state.last_failure = Some(reason.clone());
             parking_lot::MutexGuard::unlocked(&mut state, || {
-                tracing::warn!(service = self.name, reason, ?backoff, "service process ended; restarting it");
+                tracing::warn!(service = self.name, reason, ?backoff, "service process exited; restarting it");
             });
             self.changed.wait_while_for(&mut state, |state| !state.is_stopping, backoff);
             state.restarts += 1;
@@ -193,7 +193,9 @@ impl Shared {
                     self.respond(socket, spec.node.as_deref(), serde_json::from_slice(&line)?)?;
                     line.clear();
                 }
-                Ok(_) if line.len() == MAX_CALL_BYTES => return Err(io::Error::other("a call is too large")),
+                Ok(_) if line.len() == MAX_CALL_BYTES => {
+                    return Err(io::Error::other("a message from the service process is too large"));
+                }
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
@@ -203,7 +205,9 @@ impl Shared {
             }
             polled = Instant::now();
             match stop_deadline {
-                Some(deadline) if polled >= deadline => return Err(io::Error::other("it did not stop in time")),
+                Some(deadline) if polled >= deadline => {
+                    return Err(io::Error::other("the service process did not stop in time"));
+                }
                 None if (spec.launch_config)() != *launch => {
                     tracing::info!(service = self.name, "security settings changed; restarting the service process");
                     self.state.lock().signal(Signal::TERM);

@@ -396,7 +396,7 @@ fn array_bytes(items: &[Datum], ty: PgType) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a decimal as a binary `parse_numeric`, in groups of four digits.
+/// Encodes a decimal as a binary `numeric`, in groups of four digits.
 fn encode_numeric(digits: &str) -> Vec<u8> {
     let (is_negative, digits) = digits.strip_prefix('-').map_or((false, digits), |digits| (true, digits));
     let (int_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -420,7 +420,7 @@ fn encode_numeric(digits: &str) -> Vec<u8> {
     head.iter().chain(&groups).flat_map(|number| number.to_be_bytes()).collect()
 }
 
-/// Decodes a binary `parse_numeric` to decimal text. Returns `None` if it is malformed or not finite.
+/// Decodes a binary `numeric` to decimal text. Returns `None` if it is malformed or not finite.
 fn decode_numeric(value: &[u8]) -> Option<String> {
     let words: Vec<i16> =
         value.chunks(2).map(|two| two.try_into().map(i16::from_be_bytes).ok()).collect::<Option<_>>()?;
@@ -477,7 +477,7 @@ fn binary_array_to_text(value: &[u8], item: PgType) -> Option<String> {
         return Some("{}".to_owned());
     }
     let (count, mut at, mut items) = (usize::try_from(word(12)?).ok()?, 20, Vec::new());
-    // A short binary `parse_numeric` can expand to thousands of digits.
+    // A short binary `numeric` can expand to thousands of digits.
     let mut bytes_left = crate::MESSAGE_BYTES_MAX;
     for _ in 0..count {
         let length = word(at)?;
@@ -531,7 +531,7 @@ mod tests {
         assert_eq!(encode_numeric("-12345.67"), [0, 3, 0, 1, 0x40, 0, 0, 2, 0, 1, 0x09, 0x29, 0x1a, 0x2c]);
         for text in ["-12345.67", "0.00", "0.00012", "10000", "7"] {
             assert_eq!(decode_numeric(&encode_numeric(text)).as_deref(), Some(text));
-            assert_eq!(Datum::parse_numeric(text).expect("a number").to_text(), text);
+            assert_eq!(Datum::parse_numeric(text).expect("the number should parse").to_text(), text);
         }
         assert_eq!([&[0, 0][..], &[0, 9, 0, 0, 0, 0, 0, 0]].map(decode_numeric), [None, None]);
         assert_eq!(encode_numeric("0.00"), [0, 0, 0, 0, 0, 0, 0, 2]);
@@ -541,7 +541,7 @@ mod tests {
             ("{\"a b\",c,\"\"}", PgType::TEXT.array()),
             ("\\x00ff", PgType::BYTEA),
         ] {
-            assert_eq!(read(text, ty).expect("a value").to_text(), text);
+            assert_eq!(read(text, ty).expect("the value should parse").to_text(), text);
         }
         assert_eq!(read("2026-12-01T02:00+02", PgType::TIMESTAMPTZ), read("2026-12-01", PgType::TIMESTAMPTZ));
     }

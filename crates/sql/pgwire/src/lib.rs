@@ -94,7 +94,7 @@ struct Cursor {
     bytes: usize,
 }
 
-/// The output format of `COPY_RECORD_CONFIG`.
+/// The output format of `COPY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyFormat {
     /// Tab-separated values.

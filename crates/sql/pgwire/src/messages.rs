@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a null-terminated string.
     pub(crate) fn cstring(&mut self) -> Result<&'a str, ProtocolError> {
-        let end = self.0.iter().position(|byte| *byte == 0).ok_or(ProtocolError("a string has no ending null byte"))?;
+        let end = self.0.iter().position(|byte| *byte == 0).ok_or(ProtocolError("a string is not null-terminated"))?;
         let text = std::str::from_utf8(self.bytes(end)?).map_err(|_| ProtocolError("a string is not valid UTF-8"))?;
         self.byte()?;
         Ok(text)

@@ -22,7 +22,7 @@ impl Connection {
         })?;
         let results = body.list(Reader::int16)?;
         let Some(Statement { text, parameter_types }) = self.statements.get(statement) else {
-            self.send_error("26000", "there is no prepared statement with this name", None);
+            self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(());
         };
         let (mut literals, mut bytes) = (Vec::new(), 0);
@@ -60,7 +60,7 @@ impl Connection {
             let Some(portal) = self.portals.get(name) else {
                 match self.cursor_columns(name) {
                     Some(columns) => self.columns(&columns),
-                    None => self.send_error("34000", "there is no portal with this name", None),
+                    None => self.send_error("34000", "the portal does not exist", None),
                 }
                 return Ok(None);
             };
@@ -68,7 +68,7 @@ impl Connection {
             return Ok(Some(FrontendRequest::Describe(portal.text.clone())));
         }
         let Some(Statement { text, parameter_types }) = self.statements.get(name) else {
-            self.send_error("26000", "there is no prepared statement with this name", None);
+            self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(None);
         };
         let count = parameter_count(text).max(parameter_types.len());
@@ -101,7 +101,7 @@ impl Connection {
     pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
         let (name, most) = (body.cstring()?.to_owned(), usize::try_from(body.int32()?).unwrap_or(0));
         let Some(portal) = self.portals.get(&name) else {
-            self.send_error("34000", "there is no portal with this name", None);
+            self.send_error("34000", "the portal does not exist", None);
             return Ok(None);
         };
         let most = if most == 0 { usize::MAX } else { most };

@@ -1,4 +1,4 @@
-//! Encodes column descriptions and rows, as individual messages or as `COPY_RECORD_CONFIG` output.
+//! Encodes column descriptions and rows, as individual messages or as `COPY` output.
 
 use crate::messages::Writer;
 use crate::{Column, Connection, CopyFormat, Datum, PgType};
@@ -83,7 +83,7 @@ fn write_row(row: &[Datum], columns: &[Column], formats: &[i16], to: &mut Vec<u8
     });
 }
 
-/// Formats a `COPY_RECORD_CONFIG` row as text or CSV.
+/// Formats a `COPY` row as text or CSV.
 fn format_copy_line(row: &[Datum], format: CopyFormat) -> String {
     let value = |value: &Datum| match (value, format) {
         (Datum::Null, CopyFormat::Csv) => String::new(),

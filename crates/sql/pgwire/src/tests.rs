@@ -13,7 +13,9 @@ const STARTUP: &[u8] = b"\0\0\0\x12\0\x03\0\0user\0ann\0\0";
 fn connected() -> Connection {
     let mut output = Vec::new();
     let progress = Handshake::new((1, 0), None, false).receive(&[&SSL_REQUEST, STARTUP].concat(), &mut output);
-    let Ok(HandshakeStep::Ready(mut connection)) = progress else { panic!("no login is required") };
+    let Ok(HandshakeStep::Ready(mut connection)) = progress else {
+        panic!("the handshake should complete without a login")
+    };
     assert_eq!(output, b"N");
     assert!(connection.output().starts_with(b"R") && connection.output().ends_with(b"Z\0\0\0\x05I"));
     connection.output().clear();
@@ -64,7 +66,7 @@ fn messages_after_an_error_are_skipped_until_sync() {
     assert!(kinds.starts_with(b"E") && kinds.ends_with(&message(b'Z', b"I")) && !kinds.contains(&b'1'));
 }
 
-/// One user, `ann`, with the password `node_secret`.
+/// One user, `ann`, with the password `secret`.
 struct SingleUserAccounts;
 
 impl CredentialStore for SingleUserAccounts {
@@ -72,7 +74,7 @@ impl CredentialStore for SingleUserAccounts {
         false
     }
     fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
-        let iterations = NonZeroU32::new(4096).expect("not zero");
+        let iterations = NonZeroU32::new(4096).expect("4096 should be nonzero");
         (user == "ann").then(|| ScramCredential::from_password(hash, "secret", b"salt".to_vec(), iterations))
     }
     fn delegation_token(&self, _: ScramHash, _: &str) -> Option<(String, ScramCredential, i64)> {
@@ -91,20 +93,26 @@ impl CredentialStore for SingleUserAccounts {
 
 fn pending<'a>(handshake: Handshake<'a>, bytes: &[u8]) -> (Handshake<'a>, Vec<u8>) {
     let mut output = Vec::new();
-    let Ok(HandshakeStep::Pending(next)) = handshake.receive(bytes, &mut output) else { panic!("the handshake ended") };
+    let Ok(HandshakeStep::Pending(next)) = handshake.receive(bytes, &mut output) else {
+        panic!("the handshake should still be pending")
+    };
     (next, output)
 }
 
 fn log_in(password: &str) -> HandshakeStep<'static> {
     let credentials = Credentials::Password { user: "ann".into(), password: Secret::new(password), is_token: false };
-    let mut client = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client").expect("a login");
+    let mut client = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client")
+        .expect("the SASL client should be created");
     let (handshake, offer) = pending(Handshake::new((1, 0), Some(&SingleUserAccounts), false), STARTUP);
     assert_eq!(offer, message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
     let first = client.first_message();
     let first = [&b"SCRAM-SHA-256\0"[..], &(first.len() as u32).to_be_bytes(), &first].concat();
     let (handshake, challenge) = pending(handshake, &message(b'p', &first));
-    let client_final = client.respond(&challenge[9..]).expect("a valid challenge").expect("a proof");
-    handshake.receive(&message(b'p', &client_final), &mut Vec::new()).expect("a valid message")
+    let client_final = client
+        .respond(&challenge[9..])
+        .expect("the challenge should be valid")
+        .expect("the client should send a proof");
+    handshake.receive(&message(b'p', &client_final), &mut Vec::new()).expect("the message should be valid")
 }
 
 #[test]
@@ -121,7 +129,7 @@ fn only_the_right_password_creates_a_connection() {
 fn client_can_request_tls_only_once() {
     let mut output = Vec::new();
     let progress = Handshake::new((1, 0), None, true).receive(&SSL_REQUEST, &mut output);
-    let Ok(HandshakeStep::StartTls(handshake)) = progress else { panic!("TLS is offered") };
+    let Ok(HandshakeStep::StartTls(handshake)) = progress else { panic!("the server should accept TLS") };
     assert_eq!((output, pending(handshake, &SSL_REQUEST).1), (b"S".to_vec(), b"N".to_vec()));
     // Bytes received in cleartext must not be treated as encrypted.
     assert!(Handshake::new((1, 0), None, true).receive(&[&SSL_REQUEST[..], &[0]].concat(), &mut Vec::new()).is_err());
@@ -150,7 +158,12 @@ fn run_query(text: String) -> Result<usize, &'static str> {
         let rows = Query::new(&text, &catalog).and_then(|query| query.run(&catalog, Vec::new()));
         rows.map(|rows| rows.len()).map_err(|error| error.code)
     };
-    std::thread::Builder::new().stack_size(8 << 20).spawn(run).expect("a thread").join().expect("no panic")
+    std::thread::Builder::new()
+        .stack_size(8 << 20)
+        .spawn(run)
+        .expect("the thread should spawn")
+        .join()
+        .expect("the query should not panic")
 }
 
 #[test]
@@ -172,7 +185,11 @@ fn nesting_is_accepted_up_to_its_limit_and_rejected_beyond() {
         assert!(outcomes.iter().all(|outcome| matches!(outcome, Ok(1) | Err("54001"))), "{}: {outcomes:?}", shape(2));
         assert_eq!((outcomes[0], outcomes[4]), (Ok(1), Err("54001")), "{}", shape(2));
     }
-    assert_eq!(run_query(format!("SELECT 1 WHERE 1 IN (1{})", ", 2".repeat(10_000))), Ok(1), "a list is flat");
+    assert_eq!(
+        run_query(format!("SELECT 1 WHERE 1 IN (1{})", ", 2".repeat(10_000))),
+        Ok(1),
+        "a long IN list should not count as nesting"
+    );
 }
 
 #[test]
@@ -192,6 +209,7 @@ fn values_and_arguments_are_limited() {
 fn between_follows_three_valued_logic() {
     let catalog = Catalog::new(Vec::new(), "test", "test");
     let text = "SELECT NULL NOT BETWEEN 1 AND 2, 1 BETWEEN 0 AND NULL, 1 NOT BETWEEN 2 AND NULL, 1 BETWEEN 0 AND 2";
-    let rows = Query::new(text, &catalog).and_then(|query| query.run(&catalog, Vec::new())).expect("a valid query");
+    let rows =
+        Query::new(text, &catalog).and_then(|query| query.run(&catalog, Vec::new())).expect("the query should run");
     assert_eq!(rows, [[Datum::Null, Datum::Null, Datum::Bool(true), Datum::Bool(true)]]);
 }

@@ -30,7 +30,7 @@ kinds! {
     NODE_TREE 194 "`pg_node_tree`",
     FLOAT4 700 "`real`",
     FLOAT8 701 "`double precision`",
-    UNKNOWN 705 "A text in quotes, before it is known what it stands for",
+    UNKNOWN 705 "A string literal whose type is not yet known",
     VARCHAR 1043 "`character varying`",
     DATE 1082 "`date`",
     TIME 1083 "`time`",

@@ -108,16 +108,16 @@ fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats
 /// Returns the schema ID that a topic's statement expects. Most cases do not list it separately.
 fn expected_schema_id(case: &Case<'_>, topic: &str, side: &str) -> Option<i32> {
     let topic = regex::escape(topic);
-    let topic_regex =
-        regex::Regex::new(&format!(r"(?i)kafka_topic *= *'{topic}'|CREATE \w+ {topic} ")).expect("a pattern");
-    let id = regex::Regex::new(&format!(r"(?i){side}_schema_id *= *'?(\d+)")).expect("a pattern");
+    let topic_regex = regex::Regex::new(&format!(r"(?i)kafka_topic *= *'{topic}'|CREATE \w+ {topic} "))
+        .expect("the regex should compile");
+    let id = regex::Regex::new(&format!(r"(?i){side}_schema_id *= *'?(\d+)")).expect("the regex should compile");
     case.sql
         .iter()
         .filter(|statement| topic_regex.is_match(statement))
         .find_map(|one| id.captures(one)?[1].parse().ok())
 }
 
-#[expect(clippy::disallowed_methods, reason = "UNIX_TIMESTAMP() gives the time")]
+#[expect(clippy::disallowed_methods, reason = "UNIX_TIMESTAMP() needs the wall-clock time")]
 fn now() -> i64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |now| now.as_millis() as i64)
 }
@@ -125,13 +125,13 @@ fn now() -> i64 {
 fn main() {
     let (input, mut output) = (std::io::stdin().lock(), std::io::stdout().lock());
     for line in input.lines() {
-        let line = line.expect("the standard input is text");
-        let case: Case<'_> = serde_json::from_str(&line).expect("a case is JSON");
+        let line = line.expect("standard input should be UTF-8");
+        let case: Case<'_> = serde_json::from_str(&line).expect("each case should be JSON");
         let panicked = || Result { error: Some("panicked".to_owned()), unsupported: true, ..Result::default() };
         let mut result = std::panic::catch_unwind(|| run(&case)).unwrap_or_else(|_| panicked());
         result.id = case.id;
-        let text = serde_json::to_string(&result).expect("a result is JSON");
-        writeln!(output, "{text}").expect("the standard output takes lines");
+        let text = serde_json::to_string(&result).expect("the result should serialize");
+        writeln!(output, "{text}").expect("standard output should be writable");
     }
 }
 
@@ -150,7 +150,7 @@ fn run(case: &Case<'_>) -> Result {
         for (_, statement) in thalweg_sql_planner::split_statements(text) {
             let outcome = catalog.execute(statement);
             for source in catalog.sources() {
-                registry.register_if_absent(source).expect("the schemas of columns are valid");
+                registry.register_if_absent(source).expect("the derived schemas should be valid");
             }
             match outcome {
                 Ok(StatementOutcome::Persistent(query)) => queries.push((at, query)),
@@ -213,10 +213,10 @@ impl Topics {
 
     /// Feeds a query the input records in the range `part`, and stores its output.
     fn feed_query(&mut self, query: &PersistentQuery, part: Range<usize>) {
-        let mut driver = TestDriver::new(&query.topology("judge").expect("a plan that was accepted can be built"));
+        let mut driver = TestDriver::new(&query.topology("judge").expect("an accepted plan should build"));
         let records = self.records_in_order(&query.topics()).into_iter();
         for (topic, number, record) in records.filter(|(_, number, _)| part.contains(number)) {
-            driver.pipe_record(&topic, record).expect("a query reads all records");
+            driver.pipe_record(&topic, record).expect("the query should process every record");
             driver
                 .read_records(&query.into.topic)
                 .into_iter()
@@ -257,9 +257,9 @@ impl Topics {
     }
 
     fn run_select(&self, select_query: &TransientQuery) -> QueryOutput {
-        let mut driver = TestDriver::new(&select_query.topology().expect("a plan that was accepted can be built"));
+        let mut driver = TestDriver::new(&select_query.topology().expect("an accepted plan should build"));
         for (topic, _, record) in self.records_in_order(&select_query.topics()) {
-            driver.pipe_record(&topic, record).expect("a query reads all records");
+            driver.pipe_record(&topic, record).expect("the query should process every record");
         }
         let found = driver.read_records(TransientQuery::TOPIC).into_iter();
         let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
@@ -293,7 +293,7 @@ impl Topics {
 }
 
 fn raw_json(json: String) -> Box<RawValue> {
-    RawValue::from_string(json).expect("values are written as JSON")
+    RawValue::from_string(json).expect("the value should be valid JSON")
 }
 
 fn encode(input: &Input<'_>, source: &Source) -> TestRecord {

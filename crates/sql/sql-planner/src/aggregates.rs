@@ -78,8 +78,8 @@ pub(crate) static ALL: &[Aggregate] = &[
         AggregateKind::Correlation,
         true,
     ),
-    aggregate("MIN", "T -> T", "the least", AggregateKind::Min, false),
-    aggregate("MAX", "T -> T", "the greatest", AggregateKind::Max, false),
+    aggregate("MIN", "T -> T", "the smallest value", AggregateKind::Min, false),
+    aggregate("MAX", "T -> T", "the largest value", AggregateKind::Max, false),
     aggregate("ATTR", "T -> T", "the common value, if all values are equal", AggregateKind::Attribute, true),
     aggregate(
         "COLLECT_LIST",
@@ -199,10 +199,10 @@ impl AggregateCall {
         let Some(signature) = overloads::best_overload(aggregate.overloads, &types) else {
             let types: Vec<String> = types.iter().map(Type::to_string).collect();
             let takes = aggregate.overloads.split("->").next().unwrap_or_default().trim();
-            return reject(at, format!("{} does not take ({}); it takes {takes}", aggregate.name, types.join(", ")));
+            return reject(at, format!("{} does not accept ({}); expected {takes}", aggregate.name, types.join(", ")));
         };
         if signature.result == Type::Null {
-            return reject(at, format!("{} needs a value that has a type", aggregate.name));
+            return reject(at, format!("{} requires a typed value, not NULL", aggregate.name));
         }
         let ty = match (aggregate.kind, limit) {
             (AggregateKind::Earliest | AggregateKind::Latest, Some(_)) => Type::array(signature.result),

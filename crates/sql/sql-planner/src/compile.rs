@@ -12,7 +12,7 @@ use crate::types::{Type, decimal};
 use crate::value::Value;
 use std::collections::BTreeMap;
 
-/// Maximum number of distinct types in an `INBOUND_RULE` list. Each adds a level of nesting.
+/// Maximum number of distinct types in an `IN` list. Each adds a level of nesting.
 const MAX_IN_LIST_TYPES: usize = 50;
 
 /// The role of a column in its source.
@@ -95,7 +95,7 @@ impl<'a> Compiler<'a> {
     fn literal(&self, at: usize, text: &str, to: &Type) -> Result<Expr> {
         match read(text, to) {
             Some(value) => Ok(Expr::literal(value, to.clone())),
-            None => reject(at, format!("'{text}' is no {to}")),
+            None => reject(at, format!("'{text}' is not a valid {to}")),
         }
     }
 
@@ -104,9 +104,9 @@ impl<'a> Compiler<'a> {
             () if found.ty == *to => Ok(found),
             () if is_implicit_cast(&found.ty, to) => Ok(Expr { kind: ExprKind::Cast(Box::new(found)), ty: to.clone() }),
             () if is_castable(&found.ty, to) => {
-                reject(at, format!("this is {} and has to be {to}; write CAST(.. AS {to})", found.ty))
+                reject(at, format!("type mismatch: found {}, expected {to}; use CAST(.. AS {to})", found.ty))
             }
-            () => reject(at, format!("this is {} and has to be {to}", found.ty)),
+            () => reject(at, format!("type mismatch: found {}, expected {to}", found.ty)),
         }
     }
 
@@ -124,7 +124,7 @@ impl<'a> Compiler<'a> {
         Ok(compiled)
     }
 
-    /// Counts operators. `BETWEEN`, `INBOUND_RULE` and `CASE` repeat their operand, so the text does not bound their number.
+    /// Counts operators. `BETWEEN`, `IN` and `CASE` repeat their operand, so the text does not bound their number.
     fn count_operators(&mut self, at: usize, operators: usize) -> Result<()> {
         self.size += operators;
         if self.size > EXPRESSION_SIZE_MAX {
@@ -183,7 +183,7 @@ impl<'a> Compiler<'a> {
             Written::SubqueryResult(values, ty) => return scalar_subquery_literal(at, values, ty),
             Written::Query(_) => {
                 let fix = "move it to WHERE, or select it as a column in FROM (SELECT ..)";
-                return reject(at, format!("a query that keeps running cannot have a subquery here; {fix}"));
+                return reject(at, format!("a continuous query cannot have a subquery here; {fix}"));
             }
             _ => return self.compile_collection(written),
         };
@@ -219,7 +219,7 @@ impl<'a> Compiler<'a> {
                 if let Some(table) = table
                     && !self.columns.iter().any(|column| column.table == table)
                 {
-                    return reject(at, format!("there is no source {table} in this query"));
+                    return reject(at, format!("unknown source {table} in this query"));
                 }
                 let visible = self
                     .columns
@@ -227,7 +227,7 @@ impl<'a> Compiler<'a> {
                     .filter(|column| matches!(column.role, ColumnRole::Key | ColumnRole::Value | ColumnRole::Header));
                 let candidates = visible.filter(|column| table.is_none_or(|table| column.table == table));
                 let known: Vec<&str> = candidates.map(|column| column.name.as_str()).collect();
-                reject(at, format!("there is no column {name}{}", unknown_name_hint(name, &known)))
+                reject(at, format!("unknown column {name}{}", unknown_name_hint(name, &known)))
             }
         }
     }
@@ -308,7 +308,7 @@ impl<'a> Compiler<'a> {
         match &value.ty {
             Type::Int | Type::BigInt | Type::Decimal(..) => match parse_number(text) {
                 Some(number) => Ok(number),
-                None => reject(at, format!("'{text}' is no {}", value.ty)),
+                None => reject(at, format!("'{text}' is not a valid {}", value.ty)),
             },
             ty => self.literal(at, text, ty),
         }
@@ -332,7 +332,7 @@ impl<'a> Compiler<'a> {
             }
         };
         let Some(ty) = arithmetic_result_type(operator, &a.ty, &b.ty) else {
-            return reject(at, format!("{} and {} cannot be calculated with each other; CAST one of them", a.ty, b.ty));
+            return reject(at, format!("cannot apply this operator to {} and {}; CAST one of them", a.ty, b.ty));
         };
         let to = |value: Expr| match &ty {
             ty if value.ty == *ty || matches!(ty, Type::Decimal(..)) => Box::new(value),
@@ -359,7 +359,7 @@ impl<'a> Compiler<'a> {
                 false => other,
             };
             let Some(common) = comparison_type(&found.ty, &other.ty) else {
-                return reject(item.pos, format!("this is {} and has to be {}", other.ty, found.ty));
+                return reject(item.pos, format!("type mismatch: found {}, expected {}", other.ty, found.ty));
             };
             let other = cast_to(other, &common);
             match groups.iter().position(|(ty, _)| *ty == common) {
@@ -377,8 +377,9 @@ impl<'a> Compiler<'a> {
         let boolean = |kind| Expr { kind, ty: Type::Boolean };
         let tests =
             groups.into_iter().map(|(ty, items)| boolean(ExprKind::In(Box::new(cast_to(found.clone(), &ty)), items)));
-        let test =
-            tests.reduce(|a, b| boolean(ExprKind::Or(Box::new(a), Box::new(b)))).expect("there is at least one group");
+        let test = tests
+            .reduce(|a, b| boolean(ExprKind::Or(Box::new(a), Box::new(b))))
+            .expect("there should be at least one group");
         Ok((test.kind, Type::Boolean))
     }
 
@@ -403,7 +404,7 @@ impl<'a> Compiler<'a> {
             .collect();
         let (mut results, ty) = self.compile_to_common_type(&results)?;
         if ty == Type::Null {
-            return reject(at, "all results are NULL, so this has no type; CAST one of them");
+            return reject(at, "cannot infer the type because all results are NULL; CAST one of them");
         }
         let otherwise = if otherwise.is_some() { results.pop().map(Box::new) } else { None };
         Ok((ExprKind::Case(tests.into_iter().zip(results).collect(), otherwise), ty))
@@ -453,7 +454,7 @@ impl<'a> Compiler<'a> {
         }
         let Some(function) = functions::find(name) else {
             let known: Vec<&str> = functions::ALL.iter().flat_map(|all| all.iter().map(|known| known.name)).collect();
-            return reject(at, format!("there is no function {name}{}", suggest_name(name, &known)));
+            return reject(at, format!("unknown function {name}{}", suggest_name(name, &known)));
         };
         if star {
             return reject(at, format!("{name} takes values, not *"));
@@ -487,7 +488,7 @@ impl<'a> Compiler<'a> {
         let types: Vec<Type> = arguments.iter().map(|argument| argument.ty.clone()).collect();
         let Some(signature) = function.signature(&types) else {
             let types: Vec<String> = types.iter().map(Type::to_string).collect();
-            return reject(at, format!("{name} does not take ({}); write {}", types.join(", "), function.usage()));
+            return reject(at, format!("{name} does not accept ({}); usage: {}", types.join(", "), function.usage()));
         };
         let arguments = arguments.into_iter().zip(signature.arguments).map(|(argument, to)| match argument.ty == to {
             true => argument,
@@ -509,7 +510,7 @@ fn scalar_subquery_literal(at: usize, values: &[Value], ty: &Type) -> Result<Exp
         [one] => Ok(Expr::literal(one.clone(), ty.clone())),
         several => {
             let count = several.len();
-            reject(at, format!("this query gives {count} rows, and one value has to stand here; write MAX(..), or IN"))
+            reject(at, format!("this subquery returns {count} rows, but a single value is required; use MAX(..) or IN"))
         }
     }
 }
@@ -517,7 +518,7 @@ fn scalar_subquery_literal(at: usize, values: &[Value], ty: &Type) -> Result<Exp
 /// Compiles a membership test against the results of a subquery.
 fn compile_in_subquery(at: usize, value: Expr, values: &[Value], ty: &Type) -> Result<(ExprKind, Type)> {
     let Some(common) = value.ty.common_supertype(ty) else {
-        return reject(at, format!("this is {ty} and has to be {}; CAST it", value.ty));
+        return reject(at, format!("type mismatch: found {ty}, expected {}; CAST it", value.ty));
     };
     let mut all: Vec<Value> = values.iter().filter_map(|value| cast(value, ty, &common)).collect();
     all.retain(|value| !value.is_null());
@@ -601,7 +602,7 @@ fn unknown_name_hint(name: &str, known: &[&str]) -> String {
     match suggest_name(name, known) {
         near if !near.is_empty() => near,
         _ if known.is_empty() => String::new(),
-        _ => format!("; there are {}", known.join(", ")),
+        _ => format!("; available: {}", known.join(", ")),
     }
 }
 

@@ -192,7 +192,7 @@ mod tests {
     use super::{Decimal, Rounding};
 
     fn number(text: &str) -> Decimal {
-        Decimal::parse(text).expect("a number")
+        Decimal::parse(text).expect("the number should parse")
     }
 
     #[test]

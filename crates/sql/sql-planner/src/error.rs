@@ -72,8 +72,8 @@ mod tests {
 
     #[test]
     fn error_shows_line_column_and_caret() {
-        let error = SqlError::new(10, "there is no column b");
+        let error = SqlError::new(10, "unknown column b");
         let formatted = error.with_source("SELECT a,\n b\nFROM t").to_string();
-        assert_eq!(formatted, "line 2:1: there is no column b\n   b\n  ^");
+        assert_eq!(formatted, "line 2:1: unknown column b\n   b\n  ^");
     }
 }

@@ -348,7 +348,7 @@ fn eval_all(parts: &[Expr], scope: Scope<'_>) -> Vec<Value> {
     parts.iter().map(|part| part.eval(scope).into_owned()).collect()
 }
 
-/// Evaluates `PREC_AND` if `decisive` is false, and `PREC_OR` if it is true.
+/// Evaluates `AND` if `decisive` is false, and `OR` if it is true.
 fn eval_and_or<'a>(a: &'a Expr, b: &'a Expr, scope: Scope<'a>, decisive: bool) -> Cow<'a, Value> {
     let is_decided = |value: &Value| matches!(value, Value::Boolean(value) if *value == decisive);
     let first = a.eval(scope);

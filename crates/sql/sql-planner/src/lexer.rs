@@ -54,8 +54,10 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Token>> {
 
 fn token(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
     match first {
-        '\'' => read_quoted(text, at, '\'', "a text").map(|(text, end)| (TokenType::Text(text), end)),
-        '`' | '"' => read_quoted(text, at, first, "a name").map(|(name, end)| (TokenType::Quoted(name), end)),
+        '\'' => read_quoted(text, at, '\'', "string literal").map(|(text, end)| (TokenType::Text(text), end)),
+        '`' | '"' => {
+            read_quoted(text, at, first, "quoted identifier").map(|(name, end)| (TokenType::Quoted(name), end))
+        }
         '0'..='9' => Ok(read_number(text, at)),
         '.' if text[at + 1..].starts_with(|next: char| next.is_ascii_digit()) => Ok(read_number(text, at)),
         _ if is_word_start(first) => {
@@ -92,7 +94,7 @@ fn skip_whitespace(text: &str, mut at: usize) -> Result<usize> {
         } else if rest.starts_with("/*") {
             match rest.find("*/") {
                 Some(length) => at += length + 2,
-                None => return reject(at, "this comment has no end; close it with */"),
+                None => return reject(at, "unterminated comment; close it with */"),
             }
         } else {
             return Ok(at);
@@ -105,7 +107,7 @@ fn read_quoted(text: &str, start: usize, quote: char, token_name: &str) -> Resul
     let (mut found, mut at) = (String::new(), start + 1);
     loop {
         let Some(length) = text[at..].find(quote) else {
-            return reject(start, format!("{token_name} begins here and has no end; write {quote} where it ends"));
+            return reject(start, format!("unterminated {token_name}; close it with {quote}"));
         };
         found.push_str(&text[at..at + length]);
         at += length + 1;
@@ -149,7 +151,7 @@ pub(crate) fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Re
         let name = &text[start + 2..end];
         let found = variables.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         let Some((_, value)) = found else {
-            return reject(start, format!("there is no variable {name}; define it first with DEFINE {name} = '..';"));
+            return reject(start, format!("undefined variable {name}; define it first with DEFINE {name} = '..';"));
         };
         done.push_str(&text[at..start]);
         done.push_str(value);

@@ -125,7 +125,7 @@ mod tests {
     fn select(expression: &str) -> Result<Value, String> {
         match Catalog::new(|| 0).execute(&format!("SELECT {expression};")) {
             Ok(StatementOutcome::Row { mut row, .. }) => Ok(row.remove(0)),
-            Ok(_) => panic!("a SELECT without FROM returns a row"),
+            Ok(_) => panic!("a SELECT without FROM should return a row"),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -134,11 +134,11 @@ mod tests {
     fn named_types_cannot_grow_without_bound() {
         for (pattern, accepted) in [("ARRAY<#>", 63), ("STRUCT<a #, b #>", 16)] {
             let mut catalog = Catalog::new(|| 0);
-            catalog.execute("CREATE TYPE t0 AS INT").expect("a type");
+            catalog.execute("CREATE TYPE t0 AS INT").expect("the type should be created");
             let create = |n: usize| format!("CREATE TYPE t{n} AS {}", pattern.replace('#', &format!("t{}", n - 1)));
             assert_eq!((1..100).take_while(|n| catalog.execute(&create(*n)).is_ok()).count(), accepted);
             for (_, declaration) in catalog.types() {
-                Catalog::new(|| 0).restore(&declaration).expect("a stored type can be loaded");
+                Catalog::new(|| 0).restore(&declaration).expect("a stored type should restore");
             }
         }
     }
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn variables_cannot_grow_without_bound() {
         let mut catalog = Catalog::new(|| 0);
-        catalog.execute("DEFINE v = 'x'").expect("a variable");
+        catalog.execute("DEFINE v = 'x'").expect("the variable should be defined");
         assert!((0..24).any(|_| catalog.execute("DEFINE v = '${v}${v}'").is_err()));
     }
 

@@ -156,9 +156,9 @@ impl Parser {
             TokenType::Text(text) => format!("'{text}'"),
             TokenType::Integer(number) | TokenType::Decimal(number) | TokenType::Float(number) => number.clone(),
             TokenType::Symbol(symbol) => (*symbol).to_owned(),
-            TokenType::End => "the end".to_owned(),
+            TokenType::End => "the end of the input".to_owned(),
         };
-        reject(self.token_pos(), format!("{expected} has to stand here, not {found}"))
+        reject(self.token_pos(), format!("syntax error: expected {expected}, found {found}"))
     }
 
     pub(crate) fn expect_word(&mut self, word: &str) -> Result<()> {
@@ -189,7 +189,7 @@ impl Parser {
         }
         match self.advance() {
             TokenType::Word(text) | TokenType::Quoted(text) => Ok(Name { text, position }),
-            _ => unreachable!("a name is a word or a quoted identifier"),
+            _ => unreachable!("a name should be a word or a quoted identifier"),
         }
     }
 
@@ -211,7 +211,7 @@ impl Parser {
                 self.advance();
                 Ok(number)
             }
-            _ => self.expected("a whole number"),
+            _ => self.expected("an integer"),
         }
     }
 
@@ -222,7 +222,7 @@ impl Parser {
             TokenType::Word(unit) => time_unit_ms(unit),
             _ => None,
         };
-        let Some(unit) = unit else { return self.expected("a unit of time such as SECONDS, MINUTES, HOURS or DAYS") };
+        let Some(unit) = unit else { return self.expected("a time unit such as SECONDS, MINUTES, HOURS or DAYS") };
         self.advance();
         match count.checked_mul(unit) {
             Some(millis) if millis < i64::MAX as u64 => Ok(Duration::from_millis(millis)),
@@ -253,7 +253,7 @@ impl Parser {
         }
         let statement = self.parse_statement()?;
         if !self.eat_symbol(";") && *self.peek() != TokenType::End {
-            return self.expected("; or the end of the statement");
+            return self.expected("`;` or the end of the statement");
         }
         Ok(Some(statement))
     }
@@ -272,7 +272,10 @@ impl Parser {
             "CREATE" | "INSERT" | "DROP" | "ALTER" | "SET" | "UNSET" | "DEFINE" | "UNDEFINE" | "SHOW" | "LIST"
             | "DESCRIBE" | "EXPLAIN" | "PRINT" | "ASSERT" | "TERMINATE" | "PAUSE" | "RESUME" => {}
             _ => {
-                return reject(position, format!("unknown statement {first}; expected SELECT, CREATE, INSERT, SHOW .."));
+                return reject(
+                    position,
+                    format!("unknown statement {first}; expected SELECT, CREATE, INSERT, SHOW .."),
+                );
             }
         }
         self.advance();
@@ -284,13 +287,13 @@ impl Parser {
             "SET" => {
                 let name = self.expect_string("a setting name")?;
                 self.expect_symbol("=")?;
-                Ok(Statement::Set(name, self.expect_string("its value")?))
+                Ok(Statement::Set(name, self.expect_string("a setting value")?))
             }
             "UNSET" => Ok(Statement::Unset(self.expect_string("a setting name")?)),
             "DEFINE" => {
                 let name = self.name("a variable name")?.text;
                 self.expect_symbol("=")?;
-                Ok(Statement::Define(name, self.expect_string("its value")?))
+                Ok(Statement::Define(name, self.expect_string("a setting value")?))
             }
             "UNDEFINE" => Ok(Statement::Undefine(self.name("a variable name")?.text)),
             "SHOW" | "LIST" => {
@@ -307,7 +310,7 @@ impl Parser {
                 self.eat_word("EXTENDED");
                 Ok(Statement::Describe { name, is_function })
             }
-            "EXPLAIN" if self.is_name() => Ok(Statement::ExplainQuery(self.name("a query id")?)),
+            "EXPLAIN" if self.is_name() => Ok(Statement::ExplainQuery(self.name("a query ID")?)),
             "EXPLAIN" => {
                 self.enter_nested()?;
                 Ok(Statement::Explain(Box::new(self.parse_statement()?)))
@@ -321,7 +324,7 @@ impl Parser {
     }
 
     fn parse_query_control(&mut self, expected: QueryControl) -> Result<Statement> {
-        let query = if self.eat_word("ALL") { None } else { Some(self.name("a query id (see SHOW QUERIES) or ALL")?) };
+        let query = if self.eat_word("ALL") { None } else { Some(self.name("a query ID (see SHOW QUERIES) or ALL")?) };
         Ok(Statement::QueryControl(expected, query))
     }
 

@@ -93,7 +93,7 @@ impl Parser {
         }
     }
 
-    /// Parses the rest of an `PREC_AND` or `PREC_OR` chain into a balanced tree, because generated SQL can contain thousands of
+    /// Parses the rest of an `AND` or `OR` chain into a balanced tree, because generated SQL can contain thousands of
     /// conditions.
     fn parse_logical_chain(
         &mut self,
@@ -144,7 +144,7 @@ impl Parser {
         self.suffix(value)
     }
 
-    /// Parses a `BETWEEN`, `INBOUND_RULE`, `LIKE` or `IS` predicate, if one follows.
+    /// Parses a `BETWEEN`, `IN`, `LIKE` or `IS` predicate, if one follows.
     fn test(&mut self, left: &Expression) -> Result<Option<Expression>> {
         let pos = self.token_pos();
         let value = || Box::new(left.clone());
@@ -405,7 +405,10 @@ impl Parser {
             lexer::TokenType::Integer(digits) => match format!("{sign}{digits}").parse::<i64>() {
                 Ok(number) => i32::try_from(number).map_or(ExpressionKind::BigInt(number), ExpressionKind::Int),
                 Err(_) => {
-                    return reject(at, "this is too large for a BIGINT; write it as 'text' or with a decimal point");
+                    return reject(
+                        at,
+                        "this number is too large for a BIGINT; write it as 'text' or with a decimal point",
+                    );
                 }
             },
             lexer::TokenType::Decimal(digits) => match Decimal::parse(&format!("{sign}{digits}")) {
@@ -414,7 +417,7 @@ impl Parser {
             },
             lexer::TokenType::Float(digits) => match format!("{sign}{digits}").parse::<f64>() {
                 Ok(number) if number.is_finite() => ExpressionKind::Double(number),
-                _ => return reject(at, "this is too large for a DOUBLE"),
+                _ => return reject(at, "this number is too large for a DOUBLE"),
             },
             _ => return self.expected("a number"),
         })

@@ -96,7 +96,7 @@ impl Plan {
     }
 }
 
-/// Collects the conjuncts of an `PREC_AND` expression.
+/// Collects the conjuncts of an `AND` expression.
 fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     match &test.kind {
         ExprKind::And(a, b) => {
@@ -227,7 +227,7 @@ mod tests {
     fn filter_for(condition: &str) -> ReadFilter {
         let mut catalog = Catalog::new(|| 1_000);
         let declared = "CREATE TABLE t (id BIGINT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON')";
-        catalog.execute(declared).expect("a table");
+        catalog.execute(declared).expect("the table should be declared");
         match catalog.execute(&format!("SELECT * FROM t WHERE {condition}")) {
             Ok(StatementOutcome::Transient(query)) => query.read_filters().remove(0),
             other => panic!("{condition}: {other:?}"),

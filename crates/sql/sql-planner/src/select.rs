@@ -101,7 +101,7 @@ impl Parser {
             _ => return Ok(false),
         };
         if is_twice {
-            reject(at, format!("there is a {word} already; join both with AND or a comma"))
+            reject(at, format!("duplicate {word} clause; combine the two with AND or a comma"))
         } else {
             Ok(true)
         }
@@ -237,7 +237,7 @@ impl Parser {
             () if self.eat_word("RIGHT") => JoinKind::Right,
             () if self.eat_word("FULL") => JoinKind::Full,
             () if self.is_word("CROSS") || self.is_symbol(",") => {
-                return reject(pos, "every row with every row is never finished here; write JOIN .. ON a.x = b.y");
+                return reject(pos, "cross joins are not supported; use JOIN .. ON a.x = b.y");
             }
             () if self.is_word("JOIN") => JoinKind::Inner,
             () => return Ok(None),
@@ -249,7 +249,7 @@ impl Parser {
         let source = self.parse_from()?;
         let within = if self.eat_word("WITHIN") { Some(self.parse_within()?) } else { None };
         if !self.eat_word("ON") {
-            return reject(pos, "a JOIN needs ON: write ON a.x = b.y");
+            return reject(pos, "JOIN requires an ON condition, such as ON a.x = b.y");
         }
         Ok(Some(Join { pos, kind, source, within, on: self.expression()? }))
     }
@@ -292,7 +292,7 @@ impl Parser {
                 }
             }
             "SESSION" => WindowKind::Session(self.duration()?),
-            _ => return reject(kind_at, "a window is TUMBLING (SIZE 1 HOUR), HOPPING (..) or SESSION (..)"),
+            _ => return reject(kind_at, "the window must be TUMBLING (SIZE 1 HOUR), HOPPING (..) or SESSION (..)"),
         };
         let mut window = Window { pos, window_kind, grace: None, retention: None };
         while self.eat_symbol(",") {

@@ -87,7 +87,7 @@ impl Source {
                 Role::Value => String::new(),
             };
             let comma = if text.is_empty() { "" } else { ", " };
-            write!(text, "{comma}`{name}` {data_type}{role}").expect("a String takes all");
+            write!(text, "{comma}`{name}` {data_type}{role}").expect("writing to a String should not fail");
         }
         text
     }
@@ -286,10 +286,10 @@ impl WithOptions {
         for WithOption { name, value } in settings {
             if !KNOWN_OPTIONS.contains(&name.text.as_str()) {
                 let near = crate::compile::suggest_name(&name.text, &KNOWN_OPTIONS);
-                return reject(name.position, format!("there is no option {}{near}", name.text));
+                return reject(name.position, format!("unknown option {}{near}", name.text));
             }
             if entries.insert(name.text.clone(), (name.position, value.clone())).is_some() {
-                return reject(name.position, format!("{} is there twice", name.text));
+                return reject(name.position, format!("duplicate option {}", name.text));
             }
         }
         for one in ["KEY_FORMAT", "VALUE_FORMAT"] {
@@ -318,7 +318,7 @@ impl WithOptions {
         }
     }
 
-    /// Parses the options that describe the topic. Retention does not apply to a topic that `is_compacted`.
+    /// Parses the options that describe the topic. `RETENTION_MS` is rejected if `is_compacted` is true.
     pub(crate) fn topic_settings(&self, is_compacted: bool) -> Result<TopicSettings> {
         let Ok(replicas) = self.number("REPLICAS")?.map(i16::try_from).transpose() else {
             return reject(self.position_of("REPLICAS"), format!("REPLICAS must be at most {}", i16::MAX));
@@ -485,7 +485,7 @@ pub(crate) fn resolve_columns(
         let data_type = Type::resolve(data_type, types)?;
         crate::limits::check_type(name.position, &data_type)?;
         if found.iter().any(|known| known.name == name.text) {
-            return reject(name.position, format!("the column {} is there twice", name.text));
+            return reject(name.position, format!("duplicate column {}", name.text));
         }
         if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
             return reject(name.position, format!("{} is a reserved pseudocolumn name; use another name", name.text));
@@ -556,10 +556,13 @@ pub(crate) fn create(
     }
     let (keys, values) = (columns_with_role(&columns, &Role::Key), columns_with_role(&columns, &Role::Value));
     if values.is_empty() && value_format != Format::None && keys.is_empty() {
-        return reject(name.position, format!("write the columns: {} (id INT KEY, name STRING)", name.text));
+        return reject(
+            name.position,
+            format!("declare the columns, for example {} (id INT KEY, name STRING)", name.text),
+        );
     }
     if create.is_table && keys.is_empty() {
-        return reject(name.position, "a table needs a PRIMARY KEY: write (id INT PRIMARY KEY, ..)");
+        return reject(name.position, "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)");
     }
     let (key, value) = defaults.layouts(&options, topic, key_format, value_format, &columns)?;
     let window = options.window()?;

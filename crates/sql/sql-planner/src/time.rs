@@ -190,7 +190,7 @@ impl Pattern {
                             Some('\'') if chars.peek() == Some(&'\'') => quoted.extend(chars.next()),
                             Some('\'') => break,
                             Some(other) => quoted.push(other),
-                            None => return Err(format!("the quote in the pattern {text:?} has no end")),
+                            None => return Err(format!("unterminated quote in pattern {text:?}")),
                         }
                     }
                     PatternPart::Text(if quoted.is_empty() { "'".to_owned() } else { quoted })
@@ -202,7 +202,7 @@ impl Pattern {
                 ']' if open.len() > 1 => PatternPart::Optional(open.pop().unwrap_or_default()),
                 'a'..='z' | 'A'..='Z' => {
                     if !"yuMLdDEeaHhKkmsSnzZXxVOG".contains(ch) {
-                        return Err(format!("{ch} is not valid in a pattern for dates; put literal text in 'quotes'"));
+                        return Err(format!("{ch} is not valid in a date pattern; put literal text in 'quotes'"));
                     }
                     let mut count = 1;
                     while chars.next_if_eq(&ch).is_some() {
@@ -422,7 +422,7 @@ mod tests {
             ("EEE, d MMM yyyy hh:mm a", "Sat, 29 Feb 2020 01:04 PM"),
             ("yyyy-MM-dd'T'HH:mm:ssX", "2020-02-29T13:04:05Z"),
         ] {
-            let read = Pattern::new(pattern).expect("a pattern");
+            let read = Pattern::new(pattern).expect("the pattern should parse");
             let millis = read.read(text, &TimeZone::UTC).unwrap_or_else(|| panic!("{pattern} reads {text}"));
             assert_eq!(read.format(millis, &TimeZone::UTC).as_deref(), Some(text), "{pattern}");
         }
@@ -431,7 +431,10 @@ mod tests {
 
     #[test]
     fn zones() {
-        let (utc, paris) = (zone("UTC").expect("a zone"), zone("Europe/Paris").expect("a zone"));
+        let (utc, paris) = (
+            zone("UTC").expect("the time zone should exist"),
+            zone("Europe/Paris").expect("the time zone should exist"),
+        );
         assert_eq!(convert_zone(0, &utc, &paris), Some(3_600_000));
         assert!(zone("+05:30").is_some() && zone("Nowhere/Land").is_none());
     }

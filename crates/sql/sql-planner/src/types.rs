@@ -136,7 +136,7 @@ impl Type {
                 None => {
                     return reject(
                         name.position,
-                        format!("there is no type {text}; create it with CREATE TYPE {text} AS .."),
+                        format!("unknown type {text}; create it with CREATE TYPE {text} AS .."),
                     );
                 }
             },

@@ -206,7 +206,7 @@ impl Datum for Row {
 
     fn decode(mut bytes: &[u8]) -> Result<Row, DeserializationError> {
         let row = read_list(&mut bytes, read).filter(|_| bytes.is_empty());
-        row.map(Row).ok_or_else(|| DeserializationError("these bytes are no row of a query's".to_owned()))
+        row.map(Row).ok_or_else(|| DeserializationError("the bytes are not a valid encoded row".to_owned()))
     }
 }
 
@@ -320,15 +320,15 @@ mod tests {
 
     #[test]
     fn rows_round_trip() {
-        let number = Value::decimal(Decimal::parse("-1.50").expect("a number"));
+        let number = Value::decimal(Decimal::parse("-1.50").expect("the decimal should parse"));
         let map = Value::map([("b".into(), 2.into()), ("a".into(), Value::Null), ("b".into(), 3.into())]);
         let nested = Value::Struct(vec![Value::Date(1), map, Value::Bytes([1, 2].as_slice().into())].into());
         let row = Row(vec![Value::Null, true.into(), 1.5.into(), 7i64.into(), "a text".into(), number, nested]);
         let mut bytes = Vec::new();
         row.encode(&mut bytes);
-        assert_eq!(Row::decode(&bytes).expect("a row"), row);
+        assert_eq!(Row::decode(&bytes).expect("the row should decode"), row);
         for end in 0..bytes.len() {
-            assert!(Row::decode(&bytes[..end]).is_err(), "{end} bytes are no row");
+            assert!(Row::decode(&bytes[..end]).is_err(), "a row truncated to {end} bytes should not decode");
         }
     }
 }

@@ -179,7 +179,7 @@ SELECT 't' AS of, v FROM t UNION ALL SELECT 'u', v FROM u UNION ALL SELECT 's', 
 # groups and order in answers, by name, number and expression
 CREATE TABLE people (id INT PRIMARY KEY, city STRING, age INT) WITH (KAFKA_TOPIC = 'people', VALUE_FORMAT = 'JSON');
 SELECT UCASE(city), COUNT(*), SUM(age) AS age FROM people GROUP BY 1 HAVING MAX_AGE IS NULL ORDER BY 2 DESC, -SUM(age);
-! there is no column MAX_AGE
+! unknown column MAX_AGE
 SELECT UCASE(city), COUNT(*), SUM(age) AS age FROM people GROUP BY 1 ORDER BY 2 DESC, -SUM(age) LIMIT 2;
 < people 1 {"city": "Ulm", "age": 20}
 < people 2 {"city": "Rom", "age": 30}
@@ -202,9 +202,9 @@ CREATE TABLE w AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 1 MINUTE)
 SELECT s.v FROM s JOIN w ON s.k = w.k;
 ! use JOIN LATEST(W)
 SELECT * FROM LATEST(t);
-! LATEST is for a table with windows
+! LATEST requires a windowed table
 SELECT s.v FROM s JOIN t ON s.v > t.v;
-! write ON a.x = b.y
+! such as ON a.x = b.y
 SELECT s.v FROM s LEFT JOIN s b WITHIN 1 HOUR ON s.k = b.k AND s.v > b.v;
 ! move the others to WHERE
 SELECT v FROM s WHERE v IN (SELECT k, v FROM s);

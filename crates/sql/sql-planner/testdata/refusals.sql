@@ -3,11 +3,11 @@
 # an unknown column
 CREATE STREAM s (price INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT prize FROM s;
-! line 1:8: there is no column PRIZE; is PRICE meant?
+! line 1:8: unknown column PRIZE; is PRICE meant?
 
 # an unknown source
 SELECT a FROM orders;
-! there is no stream or table ORDERS
+! unknown stream or table ORDERS
 
 # a name that two sources have
 CREATE STREAM a (k INT KEY, v INT) WITH (KAFKA_TOPIC = 'a', VALUE_FORMAT = 'JSON');
@@ -24,14 +24,14 @@ CREATE STREAM t AS SELECT v FROM s;
 CREATE STREAM t AS SELECT id FROM s;
 ! has no value columns
 CREATE TABLE t AS SELECT id, v FROM s;
-! write CREATE STREAM, or GROUP BY
+! use CREATE STREAM, or add GROUP BY
 CREATE TABLE t AS SELECT id, v, COUNT(*) FROM s GROUP BY id;
-! V differs within a group
+! V can differ within a group
 
 # types
 CREATE STREAM s (v INT, t STRING) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT v FROM s WHERE v = 'x';
-! 'x' is no INTEGER
+! 'x' is not a valid INTEGER
 SELECT v + t FROM s;
 ! CAST one of them
 SELECT v FROM s WHERE v = NULL;
@@ -39,10 +39,10 @@ SELECT v FROM s WHERE v = NULL;
 SELECT LENN(t) FROM s;
 ! is LEN meant?
 SELECT SUBSTRING(v, 1) FROM s;
-! write SUBSTRING(STRING, INT, INT?)
+! usage: SUBSTRING(STRING, INT, INT?)
 
 # syntax
 SELECT v FORM s;
-! line 1:15: FROM has to stand here, not S
+! line 1:15: syntax error: expected FROM, found S
 SELECT 'open;
-! has no end
+! unterminated string literal

@@ -167,12 +167,12 @@ SELECT DISTINCT k, v FROM s ORDER BY k;
 CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
 CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 SELECT v FROM s WHERE v > (SELECT v FROM t) EMIT CHANGES;
-! may give several rows
+! may return several rows
 SELECT v FROM s WHERE v IN (SELECT id, v FROM t) EMIT CHANGES;
 ! returns 2 columns
 SELECT k, COUNT(*) FROM s GROUP BY k HAVING COUNT(*) > (SELECT COUNT(*) FROM t) EMIT CHANGES;
 ! select it as a column in FROM (SELECT ..)
 CREATE TABLE n AS SELECT v, COUNT(*) AS n FROM (SELECT v FROM t UNION ALL SELECT v FROM s) GROUP BY v;
-! unite only streams or only tables
+! use UNION on only streams or only tables
 CREATE STREAM o AS SELECT v FROM (SELECT v FROM s);
-! add it to the query in brackets
+! add it to the select lists of both the subquery and this query

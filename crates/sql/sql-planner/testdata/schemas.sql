@@ -21,7 +21,7 @@ SELECT city, km, n FROM rides;
 = rides-key PROTOBUF syntax = "proto3"; message Key { int32 id = 1; }
 = rides-value PROTOBUF syntax = "proto3"; package a; import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto"; message Other { bool b = 1; } message Ride { enum Kind { CAR = 0; BUS = 1; } Kind kind = 1; uint32 km = 2; google.protobuf.Timestamp begun = 3; google.protobuf.StringValue note = 4; map<int32, double> rates = 5; }
 CREATE STREAM rides (id INT) WITH (KAFKA_TOPIC = 'rides', FORMAT = 'PROTOBUF');
-! that name is taken
+! conflicts with an existing column
 CREATE STREAM rides WITH (KAFKA_TOPIC = 'rides', FORMAT = 'PROTOBUF', VALUE_SCHEMA_FULL_NAME = 'a.Ride');
 : RIDES `ID` INTEGER KEY, `KIND` STRING, `KM` BIGINT, `BEGUN` TIMESTAMP, `NOTE` STRING, `RATES` MAP<INTEGER, DOUBLE>
 SELECT * FROM rides;
@@ -66,21 +66,21 @@ CREATE STREAM n WITH (KAFKA_TOPIC = 'n', VALUE_FORMAT = 'AVRO', WRAP_SINGLE_VALU
 # what does not go with a schema
 = r-value AVRO {"type": "record", "name": "R", "fields": [{"name": "fare", "type": "int"}]}
 CREATE STREAM t WITH (KAFKA_TOPIC = 'trips', VALUE_FORMAT = 'AVRO');
-! write the columns
+! declare the columns
 CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'PROTOBUF');
 ! set VALUE_FORMAT = 'AVRO'
 CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 9);
-! no schema with the id 9
+! schema ID 9 is not in the registry
 CREATE STREAM r (fare INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 1);
-! leave out VALUE_SCHEMA_ID, or the columns
+! remove either VALUE_SCHEMA_ID or the columns
 CREATE STREAM r (fare INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'JSON', VALUE_SCHEMA_FULL_NAME = 'R');
-! means nothing in JSON
+! does not apply to format JSON
 CREATE STREAM r (fare INT, tip INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO');
 INSERT INTO r VALUES (1, 2);
-! there is no field TIP
+! the schema has no field TIP
 CREATE STREAM o WITH (VALUE_SCHEMA_ID = 1) AS SELECT CAST(fare AS STRING) AS fare FROM r;
 ! select the fields of the schema
 CREATE STREAM o WITH (VALUE_SCHEMA_ID = 1) AS SELECT tip FROM r;
 ! select the fields of the schema
 CREATE STREAM o WITH (VALUE_FORMAT = 'PROTOBUF') AS SELECT ARRAY[ARRAY[fare]] AS fares FROM r;
-! has no place for a name or type
+! cannot represent a column name or type

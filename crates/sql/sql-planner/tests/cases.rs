@@ -25,11 +25,11 @@ struct CaseRecord(String, String, String, i64);
 impl CaseRecord {
     fn read(text: &str) -> CaseRecord {
         let (text, time) = match text.rsplit_once(" @") {
-            Some((text, time)) => (text, time.parse().expect("a time is a number")),
+            Some((text, time)) => (text, time.parse().expect("the timestamp should be a number")),
             None => (text, 0),
         };
         let mut parts = text.trim().splitn(3, ' ');
-        let mut part = || parts.next().expect("a record has a topic, a key and a value").trim().to_owned();
+        let mut part = || parts.next().expect("a record should have a topic, a key and a value").trim().to_owned();
         CaseRecord(part(), part(), part(), time)
     }
 }
@@ -49,9 +49,10 @@ fn json(text: Option<String>) -> String {
 
 fn register(registry: &TestRegistry, line: &str) {
     let mut parts = line.splitn(3, ' ').map(str::to_owned);
-    let mut part = || parts.next().expect("a schema has a subject, a format and a text");
-    let (subject, kind) = (part(), schema_formats::SchemaType::from_name(&part()).expect("a format"));
-    registry.register(&SchemaToRegister { subject, kind, text: part() }, None).expect("a valid schema");
+    let mut part = || parts.next().expect("a schema should have a subject, a format and a definition");
+    let (subject, kind) =
+        (part(), schema_formats::SchemaType::from_name(&part()).expect("the schema format should be known"));
+    registry.register(&SchemaToRegister { subject, kind, text: part() }, None).expect("the schema should register");
 }
 
 impl Case {
@@ -67,7 +68,7 @@ impl Case {
                 Some(("? ", rest)) => case.rows.push(rest.to_owned()),
                 Some(("= ", rest)) => register(&registry, rest),
                 Some((": ", rest)) => {
-                    let (source, columns) = rest.split_once(' ').expect("a name and columns");
+                    let (source, columns) = rest.split_once(' ').expect("the line should have a name and columns");
                     assert_eq!(
                         catalog.source(source).map(|source| source.schema()).as_deref(),
                         Some(columns),
@@ -75,9 +76,10 @@ impl Case {
                     );
                 }
                 Some(("! ", rest)) => {
-                    let found =
-                        rejection.take().unwrap_or_else(|| panic!("{name}: nothing was refused before {rest:?}"));
-                    assert!(found.contains(rest), "{name}: {found:?} does not say {rest:?}");
+                    let found = rejection
+                        .take()
+                        .unwrap_or_else(|| panic!("{name}: expected error {rest:?}, but the statement succeeded"));
+                    assert!(found.contains(rest), "{name}: {found:?} does not contain {rest:?}");
                 }
                 _ => statement = format!("{statement}{line}\n"),
             }
@@ -89,7 +91,9 @@ impl Case {
                     Ok(_) => {}
                     Err(error) => rejection = Some(error.with_source(&statement).to_string()),
                 }
-                catalog.sources().for_each(|source| registry.register_if_absent(source).expect("a valid schema"));
+                catalog
+                    .sources()
+                    .for_each(|source| registry.register_if_absent(source).expect("the schema should register"));
                 statement.clear();
             }
         }
@@ -107,7 +111,7 @@ impl Case {
         }
         let source = |topic: &str| {
             let found = catalog.sources().find(|source| source.topic == topic);
-            found.unwrap_or_else(|| panic!("{name}: there is no source of {topic}"))
+            found.unwrap_or_else(|| panic!("{name}: no stream or table uses topic {topic}"))
         };
         let record = |CaseRecord(topic, key, value, time): &CaseRecord| TestRecord {
             key: source(topic).key_from_json(key).filter(|_| key != "null"),
@@ -121,9 +125,9 @@ impl Case {
         let mut written: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
         for query in &self.queries {
             let (into, mut produced) = (&query.into, Vec::new());
-            let mut driver = TestDriver::new(&query.topology("case").expect("a query can be built"));
+            let mut driver = TestDriver::new(&query.topology("case").expect("the topology should build"));
             for (topic, record) in topics.iter().filter(|(topic, _)| query.topics().contains(topic)) {
-                driver.pipe_record(topic, record.clone()).expect("a query reads the records");
+                driver.pipe_record(topic, record.clone()).expect("the query should process the record");
                 produced.extend(driver.read_records(&into.topic));
             }
             for record in produced {
@@ -162,11 +166,14 @@ fn rows(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<Stri
 fn values(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<Vec<thalweg_sql_planner::Value>> {
     if !transient.inner().is_empty() {
         let inner = transient.inner().iter().map(|inner| values(inner, topics)).collect();
-        return values(&transient.with_subquery_results(inner).expect("one row stands for a value"), topics);
+        return values(
+            &transient.with_subquery_results(inner).expect("a scalar subquery should return at most one row"),
+            topics,
+        );
     }
-    let mut driver = TestDriver::new(&transient.topology().expect("a query can be built"));
+    let mut driver = TestDriver::new(&transient.topology().expect("the topology should build"));
     for (topic, record) in topics.iter().filter(|(topic, _)| transient.topics().contains(topic)) {
-        driver.pipe_record(topic, record.clone()).expect("a query reads the records");
+        driver.pipe_record(topic, record.clone()).expect("the query should process the record");
     }
     let found = driver.read_records(TransientQuery::TOPIC).into_iter();
     let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
@@ -177,22 +184,23 @@ fn values(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<Ve
 
 #[test]
 fn cases() {
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata")).expect("testdata is there");
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata"))
+        .expect("the testdata directory should exist");
     let (mut count, mut failed) = (0, Vec::new());
-    for file in files.map(|file| file.expect("testdata can be read").path()) {
+    for file in files.map(|file| file.expect("the testdata directory should be readable").path()) {
         if file.extension().is_none_or(|extension| extension != "sql") {
             continue;
         }
-        let text = std::fs::read_to_string(&file).expect("a case is text");
+        let text = std::fs::read_to_string(&file).expect("the case file should be readable as text");
         for case in text.split("\n# ").skip(1) {
-            let (name, text) = case.split_once('\n').expect("a case has lines");
+            let (name, text) = case.split_once('\n').expect("a case should have lines after its name");
             if std::panic::catch_unwind(|| Case::run(name, text)).is_err() {
                 failed.push(name.to_owned());
             }
             count += 1;
         }
     }
-    assert!(failed.is_empty(), "these cases have failed: {failed:#?}");
+    assert!(failed.is_empty(), "failed cases: {failed:#?}");
     assert!(count > 20, "only {count} cases were found");
 }
 
@@ -202,7 +210,7 @@ fn deeply_nested_statements_are_rejected() {
     const BYTES: usize = 20_000;
     let mut catalog = Catalog::new(|| 0);
     let columns = "(a INT, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";
-    catalog.execute(&format!("CREATE STREAM s {columns}")).expect("a stream");
+    catalog.execute(&format!("CREATE STREAM s {columns}")).expect("the stream should be declared");
     let chain = format!("1{}", "+1".repeat(190));
     for (before, part, after) in [
         ("SELECT 1", "+1", ""),

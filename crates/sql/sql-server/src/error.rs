@@ -21,7 +21,7 @@ pub enum Error {
     #[error("{0}")]
     Other(String),
     /// The client has disconnected.
-    #[error("the client is not reading the rows any more")]
+    #[error("the client disconnected before reading all rows")]
     Disconnected,
 }
 

@@ -199,7 +199,7 @@ impl Queries {
 
     /// Records a query that could not be started.
     pub(crate) fn record_start_failure(&mut self, id: &str, application: &str, error: &Error) {
-        tracing::error!(%error, "query {id} stands still");
+        tracing::error!(%error, "failed to start query {id}");
         let (_, state) = watch::channel(State::Failed(error.to_string()));
         self.start_failures.insert(id.to_owned(), (application.to_owned(), state));
     }
@@ -286,7 +286,7 @@ impl Queries {
 }
 
 pub(crate) fn query_not_found(id: &str) -> Error {
-    Error::other(format!("there is no query {id}; SHOW QUERIES lists them"))
+    Error::other(format!("query {id} does not exist; use SHOW QUERIES to list queries"))
 }
 
 /// The task that runs one query on its worker thread.
@@ -397,6 +397,6 @@ async fn purge(client: Client, application: &str, options: &StreamsOptions) {
         tracing::debug!(%error, "the topics of {application} were not deleted yet");
     }
     if let Some(Err(error)) = options.shared_state_dir.as_ref().map(|state_dir| state_dir.delete_state(application)) {
-        tracing::warn!(%error, "the state of {application} stays on the disk");
+        tracing::warn!(%error, "failed to delete the local state of {application}");
     }
 }

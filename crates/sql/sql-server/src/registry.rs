@@ -133,7 +133,7 @@ fn latest_id(state: &State, subject: &str) -> Option<i32> {
 }
 
 fn read_error_message(reason: &str) -> String {
-    format!("the cluster's schemas cannot be read: {reason}")
+    format!("failed to read the cluster's schemas: {reason}")
 }
 
 impl BuiltInRegistry {

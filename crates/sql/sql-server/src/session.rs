@@ -225,7 +225,8 @@ impl Session {
     ) -> Result<(Session, Arc<TransientQuery>), Error> {
         let mut session = Session { engine: None, ..self.clone() };
         let found = find_topic(&self.client, topic).await?;
-        let found = found.ok_or_else(|| Error::other(format!("there is no topic {topic}; SHOW TOPICS lists them")))?;
+        let found = found
+            .ok_or_else(|| Error::other(format!("topic {topic} does not exist; use SHOW TOPICS to list topics")))?;
         let topic = &found.name;
         let samples = feed::sample_latest(&self.client, &found, INFERENCE_TIMEOUT).await?;
         let samples: Vec<sql_planner::Sample<'_>> =
@@ -287,7 +288,7 @@ impl Sink for SubqueryRows {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         if self.0.len() == INNER_ROWS_MAX {
             return Err(Error::other(format!(
-                "a query used as a list returned more than {INNER_ROWS_MAX} rows; use JOIN (SELECT ..) q ON .."
+                "a subquery returned more than {INNER_ROWS_MAX} rows; use JOIN (SELECT ..) q ON .."
             )));
         }
         self.0.push(row.to_vec());
@@ -344,7 +345,7 @@ fn lookup_key(
     rows: &mut impl Sink,
 ) -> Result<(), Error> {
     let mut local = Local::new(query).map_err(Error::other)?;
-    let topic = local.topic(&needed.source.topic).expect("the query reads this topic");
+    let topic = local.topic(&needed.source.topic).expect("the query should read this topic");
     let (mut found, headers) = (Vec::new(), Headers::default());
     let mut take = |row: &TableRow| {
         let event = Event {

@@ -73,7 +73,9 @@ impl CommandTopic {
     }
 
     async fn wait_for_offset(&self, end: i64) -> Result<(), Failed> {
-        let late = || Failed::Permanent(Error::other(format!("{TOPIC} cannot be read: check the log and try again")));
+        let late = || {
+            Failed::Permanent(Error::other(format!("timed out reading {TOPIC}; check the server log and try again")))
+        };
         self.log.wait_until_applied(end, STATEMENT_TIMEOUT).await.then_some(()).ok_or_else(late)
     }
 
@@ -178,7 +180,7 @@ async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) 
         last = Some(producer.send(TOPIC, &record).await?);
     }
     producer.flush().await?;
-    let last = last.expect("there are records").wait().await?.offset;
+    let last = last.expect("there should be at least one record").wait().await?.offset;
     sent(last);
     producer.commit().await?;
     Ok(last)

@@ -50,7 +50,7 @@ pub struct StoredQuery {
     /// Declarations of the sources and types that the query uses, as of its start.
     declarations: Vec<String>,
     settings: BTreeMap<String, String>,
-    /// The state layout; see [`Persistent::layout`].
+    /// The state layout; see [`PersistentQuery::state_layout`].
     layout: String,
 }
 
@@ -105,12 +105,12 @@ impl StoredQuery {
         }
         self.settings.iter().for_each(|(name, value)| catalog.set(name, value));
         let StatementOutcome::Persistent(query) = catalog.restore(&self.statement)? else {
-            return Err(Error::other(format!("the statement of {} writes no topic", self.id)));
+            return Err(Error::other(format!("the statement of {} is not a persistent query", self.id)));
         };
         if query.state_layout().map_err(Error::other)? != self.layout {
             return Err(Error::other(format!(
-                "this version would not find the state of {}: run it with the version that it was begun with, or DROP {} \
-                 and create it anew",
+                "the state of {} is incompatible with this version; run it with the version that started it, or DROP \
+                 {} and create it again",
                 self.id, self.into
             )));
         }
@@ -135,7 +135,7 @@ impl StoredQuery {
     }
 
     pub(crate) fn record(&self) -> Record {
-        let value = serde_json::to_string(self).expect("strings serialize to JSON");
+        let value = serde_json::to_string(self).expect("strings should serialize to JSON");
         (format!("query/{}", self.id), Some(value))
     }
 }
@@ -204,7 +204,7 @@ impl StoredState {
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
         let (key, value) = (text(key), value.map(text));
         if let Err(reason) = self.load(key, value) {
-            tracing::warn!("the record {key} of {TOPIC} is left out: {reason}");
+            tracing::warn!("skipping record {key} of {TOPIC}: {reason}");
         }
     }
 
@@ -290,10 +290,11 @@ mod tests {
         let statement =
             "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
         let (created, outcome) = run(&mut catalog, statement);
-        let StatementOutcome::Persistent(query) = outcome else { panic!("it writes a topic") };
+        let StatementOutcome::Persistent(query) = outcome else { panic!("expected a persistent query") };
         let beginning =
             NewQueryIdentity { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
-        let stored = StoredQuery::new(beginning, statement, &query, &catalog).expect("a query");
+        let stored =
+            StoredQuery::new(beginning, statement, &query, &catalog).expect("the query definition should be created");
         records.extend(created.into_iter().chain([stored.record()]));
         records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);
         records.extend(run(&mut catalog, "DROP TYPE p").0);
@@ -302,9 +303,18 @@ mod tests {
             state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes));
         }
         assert_eq!(state.catalog.sources().count(), 2);
-        let again = state.queries["CTAS_BUSY_1"].plan(&schemas).expect("the same plan");
-        assert_eq!(again.state_layout().expect("a topology"), query.state_layout().expect("a topology"));
+        let again = state.queries["CTAS_BUSY_1"].plan(&schemas).expect("the stored query should be planned again");
+        assert_eq!(
+            again.state_layout().expect("the topology should build"),
+            query.state_layout().expect("the topology should build")
+        );
         let other = StoredQuery { layout: String::new(), ..stored };
-        assert!(other.plan(&schemas).expect_err("another layout").to_string().contains("would not find the state"));
+        assert!(
+            other
+                .plan(&schemas)
+                .expect_err("a different state layout should be rejected")
+                .to_string()
+                .contains("is incompatible with this version")
+        );
     }
 }

@@ -148,6 +148,6 @@ async fn run(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::R
 
 fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        tracing::error!(%error, "a query broke an invariant");
+        tracing::error!(%error, "a query task panicked");
     }
 }

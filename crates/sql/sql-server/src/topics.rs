@@ -25,7 +25,7 @@ impl Topics<'_> {
         }
         let metadata = self.client.refresh_topics(&[name]).await?;
         if !is_owned && !metadata.topics.contains_key(name) {
-            return Err(Error::other(format!("there is no topic {name}; add PARTITIONS = 1 to create it")));
+            return Err(Error::other(format!("topic {name} does not exist; add PARTITIONS = 1 to create it")));
         }
         if is_owned {
             self.authorize_schemas(source)?;
@@ -47,7 +47,7 @@ impl Topics<'_> {
         let names: Vec<&str> = sources.iter().chain([&query.into.topic]).map(String::as_str).collect();
         let metadata = self.client.refresh_topics(&names).await?;
         if let Some(missing) = sources.iter().find(|name| !metadata.topics.contains_key(*name)) {
-            return Err(Error::other(format!("there is no topic {missing}, which this query reads; create it first")));
+            return Err(Error::other(format!("source topic {missing} does not exist; create it first")));
         }
         let is_insert = query.kind == "INSERTQUERY";
         if !is_insert || !metadata.topics.contains_key(&query.into.topic) {

@@ -216,7 +216,7 @@ mod tests {
         reads.run();
         assert!(waits.iter_mut().all(|wait| matches!(wait.as_mut().poll(&mut cx), Poll::Ready(()))));
         assert!(file.is_in_memory(0, 300));
-        assert!(reads.prefetch(&sent, 0, 1).is_none(), "nobody reads any more");
+        assert!(reads.prefetch(&sent, 0, 1).is_none(), "prefetch should return None after close");
     }
 
     #[test]
@@ -231,12 +231,12 @@ mod tests {
         };
         let slow = prefetch(0);
         (1..4).for_each(|at| drop(prefetch(at)));
-        assert!(file.dropped.lock().is_empty(), "as much as may stay");
+        assert!(file.dropped.lock().is_empty(), "nothing should be evicted up to the limit");
         (4..6).for_each(|at| drop(prefetch(at)));
         assert_eq!(
             *file.dropped.lock(),
             [1, 2].map(|at| at * range as u64),
-            "the oldest but the one that a connection waits with"
+            "the oldest ranges should be evicted, except one waiting to be sent"
         );
         drop(slow);
         reads.evict_unused();

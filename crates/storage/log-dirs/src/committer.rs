@@ -29,7 +29,7 @@ const MAX_INLINE_COMMIT_TIME: Duration = Duration::from_millis(2);
 pub trait Commit: Send + Sync {
     /// Clears the "queued" flag and returns what must be synced, or `None` if there is nothing.
     fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError>;
-    /// Called when everything up to the ticket's end is durable.
+    /// Called when everything up to the end of `ticket` is durable.
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync);
     /// Called when the disk has failed. The replica must be treated as having lost everything since the last successful
     /// sync.
@@ -73,7 +73,7 @@ pub struct GroupCommit {
 }
 
 impl GroupCommit {
-    /// Collects the sync tickets of all members.
+    /// Collects the pending syncs of all members.
     fn collect(
         committer: &Committer,
         members: Vec<Arc<dyn Commit>>,
@@ -97,7 +97,7 @@ impl GroupCommit {
         round
     }
 
-    /// Syncs all tickets, unless an error has already occurred.
+    /// Runs all pending syncs, unless an error has already occurred.
     pub fn sync(&mut self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>) {
         if self.error.is_none() {
             self.error = sync(&self.pending_syncs).err();
@@ -116,7 +116,7 @@ impl Queue {
         self.deferred_deadline.is_some_and(|due| due <= now || self.closing || self.failure.is_some())
     }
 
-    /// Returns the earliest deadline of a reminder or deferred commit.
+    /// Returns the earliest deadline of a timer or deferred commit.
     fn next_deadline(&self) -> Option<Monotonic> {
         self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).min()
     }
@@ -216,7 +216,7 @@ impl Committer {
     }
 
     /// Schedules a call to [`Commit::on_timer`] at `at`, or after the round that is in progress at that time. Replaces
-    /// the member's previous reminder, which would wake the committer needlessly.
+    /// the member's previous timer, which would wake the committer needlessly.
     pub fn set_timer(&self, at: Monotonic, member: Arc<dyn Commit>) {
         let mut queue = self.queue.lock();
         let is_first = queue.next_deadline().is_none_or(|due| at < due);

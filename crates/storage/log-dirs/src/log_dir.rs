@@ -142,9 +142,9 @@ impl LogDirHandle {
         };
         let (dir, usable_bytes) = (self.dir.path().display(), space.usable_bytes);
         if self.space_budget.is_full() {
-            tracing::error!(%dir, usable_bytes, "the disk is nearly full: producers are refused until there is room");
+            tracing::error!(%dir, usable_bytes, "disk nearly full; rejecting produce requests until space is freed");
         } else {
-            tracing::info!(%dir, usable_bytes, "the disk has room again: accepting produce requests");
+            tracing::info!(%dir, usable_bytes, "disk space available again; accepting produce requests");
         }
     }
 
@@ -180,7 +180,7 @@ impl LogDirHandle {
     pub fn set_offline(&self, error: &DiskError) {
         self.offline.store(true, Ordering::Release);
         let dir = self.dir.path().display();
-        tracing::error!(%dir, %error, "the log dir is offline, with all partitions in it, until the node is started again");
+        tracing::error!(%dir, %error, "log dir failed; it and all its partitions are offline until the node restarts");
         if let Some(callback) = self.on_offline.get() {
             callback(error);
         }

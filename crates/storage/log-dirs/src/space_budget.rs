@@ -57,8 +57,8 @@ impl DiskSpaceBudget {
         }
         self.has_rejected.store(true, Ordering::Relaxed);
         let reason = format!(
-            "the log dir's disk has no room for {bytes} more bytes above the {} of thalweg.disk.reserve.bytes; delete records or topics, or \
-             give it more",
+            "not enough disk space in the log dir for {bytes} more bytes above the {} bytes of \
+             thalweg.disk.reserve.bytes; delete records or topics, or add disk space",
             self.reserve_bytes
         );
         Err(ApiError::new(ErrorCode::KafkaStorageError, reason))
@@ -73,13 +73,13 @@ mod tests {
     #[test]
     fn reserve_is_enforced_until_space_is_freed() {
         let budget = DiskSpaceBudget::new(1_000);
-        assert!(budget.claim(1 << 40).is_ok(), "not measured yet");
+        assert!(budget.claim(1 << 40).is_ok(), "claims should succeed before the first measurement");
         assert!(!budget.update(1_500));
         assert!(budget.claim(400).is_ok());
         assert!(budget.claim(100).is_ok());
         assert_eq!(budget.claim(1).map_err(|error| error.code), Err(ErrorCode::KafkaStorageError));
         assert!(budget.is_full());
-        assert!(!budget.update(900), "it was full already");
+        assert!(!budget.update(900), "the disk was already full, so nothing should change");
         assert!(budget.claim(0).is_err());
         assert!(budget.update(5_000) && !budget.is_full());
         assert!(budget.claim(4_000).is_ok());
@@ -92,7 +92,7 @@ mod tests {
         let budget = DiskSpaceBudget::new(1_000);
         budget.update(1_500);
         assert!(budget.claim(501).is_err());
-        assert!(budget.claim(100).is_err(), "it would fit");
+        assert!(budget.claim(100).is_err(), "a batch that fits should be rejected after an earlier rejection");
         budget.update(1_500);
         assert!(budget.claim(100).is_ok());
     }

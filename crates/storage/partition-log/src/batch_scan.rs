@@ -53,13 +53,13 @@ impl ScanBuffer {
         let head = self.read_at(file, position, left.min(BATCH_OVERHEAD), left).map_err(on_disk)?;
         let header = BatchHeader::parse(head).map_err(|error| BadBatch::Bytes(error.to_string()))?;
         if header.size > left {
-            return Err(BadBatch::Bytes(format!("a batch of {} bytes is cut off after {left}", header.size)));
+            return Err(BadBatch::Bytes(format!("a batch of {} bytes is truncated after {left} bytes", header.size)));
         }
         let batch_bytes = self.read_at(file, position, header.size, left).map_err(on_disk)?;
         let (batch, _) = BatchView::parse(batch_bytes).map_err(|error| BadBatch::Bytes(error.to_string()))?;
         batch.verify_crc().map_err(|error| BadBatch::Bytes(error.to_string()))?;
         if header.last_offset_delta < 0 {
-            return Err(BadBatch::Bytes(format!("a last offset delta of {}", header.last_offset_delta)));
+            return Err(BadBatch::Bytes(format!("invalid last offset delta {}", header.last_offset_delta)));
         }
         Ok(header)
     }

@@ -35,7 +35,7 @@ pub enum Committed {
     FileSystem,
 }
 
-/// Makes all `tickets` durable. `root` is their log directory.
+/// Makes all pending syncs in `tickets` durable. `root` is their log directory.
 ///
 /// # Errors
 ///
@@ -149,8 +149,8 @@ fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError>
     Ok(Committed::FileSystem)
 }
 
-/// Performs the first half of a flush: syncs the files of all tickets. Afterward, call [`crate::Log::rename_flushed_files`] on
-/// each log.
+/// Performs the first half of a flush: syncs the files of all pending flushes. Afterward, call
+/// [`crate::Log::rename_flushed_files`] on each log.
 ///
 /// # Errors
 ///

@@ -50,7 +50,7 @@ impl MetaProperties {
         };
         match value("version").as_deref() {
             Some("1") => {}
-            Some(other) => return Err(format!("version {other} is not supported, only 1 (KRaft) is")),
+            Some(other) => return Err(format!("unsupported version {other}; only version 1 (KRaft) is supported")),
             None => return Err("version is missing".into()),
         }
         let node_id = value("node.id").and_then(|id| id.parse().ok()).ok_or("node.id is missing or invalid")?;

@@ -273,7 +273,7 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn replace_atomically(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let dir = path.parent().ok_or_else(|| io::Error::other("a file has a folder"))?;
+        let dir = path.parent().ok_or_else(|| io::Error::other("the path has no parent directory"))?;
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
@@ -287,7 +287,7 @@ pub trait Disk: Send + Sync + Debug {
 
 /// Returns a reader for a newly opened file.
 fn new_segment_reader(file: Arc<dyn DiskFile>) -> SegmentReader {
-    OpenFile::new(file).read().expect("a newly opened file is not shared yet")
+    OpenFile::new(file).read().expect("a newly opened file should be readable")
 }
 
 /// Maximum number of buffers per write: a header, a payload and a few more. Additional buffers go into the next write.

@@ -59,7 +59,7 @@ pub enum LogError {
     #[error("the log dir {path} is not formatted: run `thalweg storage format`", path = .0.display())]
     NotFormatted(PathBuf),
     /// Another process has locked the log directory.
-    #[error("another process uses the log dir {path}", path = .0.display())]
+    #[error("the log dir {path} is in use by another process", path = .0.display())]
     InUse(PathBuf),
 }
 
@@ -103,7 +103,7 @@ pub enum AppendError {
     #[error("the producer's earlier batches in the log are corrupt: {0}")]
     CorruptLog(record::BatchError),
     /// A replicated batch does not start at the log end offset.
-    #[error("a batch at offset {actual} cannot follow the log's end at {expected}")]
+    #[error("batch at offset {actual} does not start at the log end offset {expected}")]
     NotContiguous {
         /// The log end offset.
         expected: Offset,
@@ -114,7 +114,7 @@ pub enum AppendError {
     #[error("the batch is malformed: {0}")]
     Malformed(#[from] record::BatchError),
     /// The batch's leader epoch is older than the log's.
-    #[error("epoch {actual} is older than the log's, {current}")]
+    #[error("leader epoch {actual} is older than the log's epoch {current}")]
     StaleEpoch {
         /// The log's latest leader epoch.
         current: LeaderEpoch,

@@ -66,7 +66,7 @@ impl IndexEntry for OffsetEntry {
         out.extend_from_slice(&self.position.to_be_bytes());
     }
     fn get(bytes: &[u8]) -> Self {
-        let int = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
+        let int = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().expect("the slice should be four bytes"));
         OffsetEntry { relative_offset: int(0), position: int(4) }
     }
 }
@@ -82,8 +82,8 @@ impl IndexEntry for TimeEntry {
     }
     fn get(bytes: &[u8]) -> Self {
         TimeEntry {
-            timestamp: Timestamp(i64::from_be_bytes(bytes[..8].try_into().expect("eight bytes"))),
-            relative_offset: i32::from_be_bytes(bytes[8..12].try_into().expect("four bytes")),
+            timestamp: Timestamp(i64::from_be_bytes(bytes[..8].try_into().expect("the slice should be eight bytes"))),
+            relative_offset: i32::from_be_bytes(bytes[8..12].try_into().expect("the slice should be four bytes")),
         }
     }
 }
@@ -102,7 +102,8 @@ impl TxnEntry {
     /// Parses the entries of a file, ignoring an incomplete last entry.
     pub fn parse_all(bytes: &[u8]) -> impl Iterator<Item = TxnEntry> {
         bytes.chunks_exact(Self::SIZE).map(|entry| {
-            let number = |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("eight bytes"));
+            let number =
+                |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("the slice should be eight bytes"));
             TxnEntry {
                 producer_id: ProducerId(number(2)),
                 first_offset: Offset(number(10)),

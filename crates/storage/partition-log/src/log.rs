@@ -222,8 +222,8 @@ impl Log {
         self.append_as_leader(now, batch, epoch, Write::Immediate)
     }
 
-    /// Appends like [`Log::append`], but may buffer the batch in memory until the log is read or a sync ticket is
-    /// taken, so that many small batches cost one write. Acknowledge the batch only after its commit or
+    /// Appends like [`Log::append`], but may buffer the batch in memory until the log is read or [`Log::prepare_sync`]
+    /// is called, so that many small batches cost one write. Acknowledge the batch only after its commit or
     /// [`Log::write_buffered`].
     ///
     /// # Errors
@@ -250,7 +250,7 @@ impl Log {
     ///
     /// Fails on a disk error, which takes the log offline.
     pub fn write_buffered(&mut self) -> Result<(), DiskError> {
-        let segment = self.segments.last_mut().expect("a log has a segment");
+        let segment = self.segments.last_mut().expect("a log should have at least one segment");
         segment
             .write_buffered(self.disk.as_ref(), &self.partition_dir)
             .inspect_err(|error| self.mark_offline(error.clone()))
@@ -334,7 +334,7 @@ impl Log {
         let is_new = self.epochs.assign(header.leader_epoch, header.base_offset);
         self.epochs_dirty |= std::mem::take(&mut self.epoch_pending) || is_new;
         self.has_unflushed_writes = true;
-        let segment = self.segments.last_mut().expect("a log has a segment");
+        let segment = self.segments.last_mut().expect("a log should have at least one segment");
         segment.init_first_append_time(now);
         segment.append(
             self.disk.as_ref(),
@@ -383,13 +383,13 @@ impl Log {
 
     fn active(&mut self) -> ActiveSegment<'_> {
         let partition_dir = &self.partition_dir;
-        let segment = self.segments.last_mut().expect("a log has a segment");
+        let segment = self.segments.last_mut().expect("a log should have at least one segment");
         ActiveSegment { segment, partition_dir }
     }
 
     fn should_roll(&mut self, now: Timestamp, header: &BatchHeader) -> Result<bool, DiskError> {
         let Self { disk, partition_dir, config, segments, .. } = self;
-        let segment = segments.last_mut().expect("a log has a segment");
+        let segment = segments.last_mut().expect("a log should have at least one segment");
         if segment.size == 0 {
             return Ok(false);
         }

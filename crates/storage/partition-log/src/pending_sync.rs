@@ -1,4 +1,5 @@
-//! Tickets: descriptions of what must be synced, which a log passes to its log directory's commit or flush.
+//! Pending syncs and flushes, also called tickets: descriptions of what must be synced, which a log passes to its log
+//! directory's commit or flush.
 
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode};
 use crate::error::DiskError;
@@ -42,7 +43,7 @@ impl UnsyncedWrite {
         if let Some(file) = self.file.get() {
             return Ok(Some(file));
         }
-        let key = key.expect("the file of a log that has no key is kept open");
+        let key = key.expect("a log without a write-ahead key should keep its file open");
         let path = path(&root.join(&*key.dir_name), self.base, "log");
         match disk.open(&path, OpenMode::Read) {
             Ok(file) => Ok(Some(file)),

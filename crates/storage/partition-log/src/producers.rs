@@ -65,7 +65,7 @@ pub struct ProducerEntry {
     /// until that check.
     idle_since: Option<Monotonic>,
     /// Whether the entry came from a snapshot, which keeps only the last batch, so that the log may hold more of the
-    /// window.
+    /// deduplication window.
     pub(crate) has_partial_window: bool,
 }
 
@@ -95,7 +95,7 @@ impl ProducerEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerStateError {
     /// The producer is fenced: a newer producer epoch has written to the log.
-    #[error("epoch {actual} of producer {id} is older than {current}, which has written since")]
+    #[error("epoch {actual} of producer {id} is older than the current epoch {current}")]
     Fenced {
         /// The producer ID.
         id: ProducerId,
@@ -127,7 +127,7 @@ pub enum ProducerStateError {
         id: ProducerId,
     },
     /// The coordinator is fenced: a newer coordinator has written a marker for this producer.
-    #[error("epoch {actual} of the coordinator of producer {id} is older than {current}, which has written since")]
+    #[error("coordinator epoch {actual} for producer {id} is older than the current epoch {current}")]
     CoordinatorFenced {
         /// The producer ID.
         id: ProducerId,

@@ -75,7 +75,7 @@ pub(crate) struct Segment {
     file: Option<Arc<OpenFile>>,
     /// Position of the first batch appended since the segment was opened, or `u64::MAX` if there is none.
     first_append_position: u64,
-    /// Position of the first byte not yet covered by a sync ticket.
+    /// Position of the first byte not yet covered by a pending sync.
     first_dirty_position: Option<u64>,
     /// Whether bytes were written since the last flush.
     pub(crate) is_unflushed: bool,
@@ -161,7 +161,7 @@ impl Segment {
     fn get_or_open_file(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<Arc<dyn DiskFile>, DiskError> {
         match self.file.as_ref().and_then(|file| file.get()) {
             Some(file) => Ok(file),
-            None => Ok(self.open(disk, dir)?.get().expect("a newly opened file is not shared yet")),
+            None => Ok(self.open(disk, dir)?.get().expect("a newly opened file should still be open")),
         }
     }
 
@@ -199,8 +199,9 @@ impl Segment {
         self.file.take()
     }
 
-    /// Takes the byte range not yet covered by a sync ticket. The ticket normally holds no descriptor of its own,
-    /// because a round can cover ten thousand logs. With `keeps_open` it does, for callers that cannot reopen the file.
+    /// Takes the byte range not yet covered by a pending sync. The pending sync normally holds no descriptor of its
+    /// own, because a group commit can cover ten thousand logs. With `keeps_open` it does, for callers that cannot
+    /// reopen the file.
     pub(crate) fn take_unsynced_range(
         &mut self,
         disk: &dyn Disk,
@@ -297,7 +298,7 @@ impl Segment {
         }
         if self.bytes_since_index > index_interval {
             let relative_offset = self.relative_offset(header.last_offset());
-            let position = i32::try_from(position).expect("a segment is smaller than 2 GiB");
+            let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
             let entry = OffsetEntry { relative_offset, position };
             self.offsets.append(disk, || dir.file(self.base, "index"), entry)?;
             self.append_time_entry(disk, dir)?;
@@ -338,7 +339,7 @@ impl Segment {
     }
 
     fn relative_offset(&self, offset: Offset) -> i32 {
-        i32::try_from(offset.0 - self.base.0).expect("a segment rolls before its relative offsets exceed 32 bits")
+        i32::try_from(offset.0 - self.base.0).expect("a segment should roll before its relative offsets exceed 32 bits")
     }
 
     /// Returns whether `offset` fits in a 32-bit offset relative to the base offset.
@@ -563,7 +564,7 @@ impl Segment {
             return Ok(newest);
         }
         let log = dir.file(self.base, "log");
-        Ok(disk.modified(&log).map_err(DiskError::context("look at", &log))?)
+        Ok(disk.modified(&log).map_err(DiskError::context("read the modification time of", &log))?)
     }
 
     /// Returns the max timestamp of the first batch, or `None` for an empty segment.

@@ -5,11 +5,11 @@
 //! is reused ("retiring").
 //!
 //! ```text
-//! control   the first generation whose blocks are live; the same in two slots of 4 KiB, written one after the other
-//! area 0    blocks of one generation, one a round, each beginning at a multiple of 4 KiB
-//! area 1    the same; one area takes rounds while the segments of the other's are synced
-//! block     magic, generation, number in the area, length, CRC-32C of all of it; then records
-//! record    kind, topic id, folder, segment's base offset, position, length, bytes
+//! control   the first generation with live blocks; duplicated in two 4 KiB slots, written one after the other
+//! area 0    the blocks of one generation, one per round, each aligned to 4 KiB
+//! area 1    same layout; rounds are written to one area while the other area's segments are synced
+//! block     magic, generation, block number in the area, length, CRC-32C of the whole block; then records
+//! record    kind, topic ID, directory name, segment base offset, position, length, bytes
 //! ```
 //!
 //! The first block of a generation also records the block count of the previous generation. The file knows nothing

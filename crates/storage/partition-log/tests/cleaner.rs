@@ -35,12 +35,12 @@ fn cases() -> Vec<Case> {
             cases.push(Case { name, config, steps, stages: Vec::new() });
             continue;
         }
-        let case = cases.last_mut().expect("a case comes first");
+        let case = cases.last_mut().expect("a case line should come first");
         match line.strip_prefix("== ") {
             Some(_) => case.stages.push(Files::new()),
             None => {
-                let (name, hex) = line.split_once(' ').expect("a name and bytes");
-                case.stages.last_mut().expect("a stage comes first").insert(name.to_owned(), bytes(hex));
+                let (name, hex) = line.split_once(' ').expect("the line should have a name and hex bytes");
+                case.stages.last_mut().expect("a stage line should come first").insert(name.to_owned(), bytes(hex));
             }
         }
     }
@@ -57,10 +57,12 @@ fn config(case: &Case) -> LogConfig {
         let (name, value) = setting.split_once('=').expect("NAME=VALUE");
         match name {
             "cleanup.policy" => config.delete = value.contains("delete"),
-            "delete.retention.ms" => config.delete_retention_ms = value.parse().expect("a number"),
-            "retention.ms" => config.retention_ms = value.parse().expect("a number"),
-            "internal.segment.bytes" => config.segment_bytes = value.parse().expect("a number"),
-            "min.compaction.lag.ms" => config.min_compaction_lag_ms = value.parse().expect("a number"),
+            "delete.retention.ms" => config.delete_retention_ms = value.parse().expect("the value should be a number"),
+            "retention.ms" => config.retention_ms = value.parse().expect("the value should be a number"),
+            "internal.segment.bytes" => config.segment_bytes = value.parse().expect("the value should be a number"),
+            "min.compaction.lag.ms" => {
+                config.min_compaction_lag_ms = value.parse().expect("the value should be a number")
+            }
             _ => {}
         }
     }
@@ -69,10 +71,12 @@ fn config(case: &Case) -> LogConfig {
 
 fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
     let disk = Arc::new(FaultyMemDisk::new(1));
-    disk.create_dir(Path::new(PARTITION_DIR)).expect("a disk in memory");
+    disk.create_dir(Path::new(PARTITION_DIR)).expect("the in-memory disk should not fail");
     for (name, bytes) in files {
-        let file = disk.open(&Path::new(PARTITION_DIR).join(name), OpenMode::Truncate).expect("a disk in memory");
-        file.write_all_at(&[bytes], 0).expect("a disk in memory");
+        let file = disk
+            .open(&Path::new(PARTITION_DIR).join(name), OpenMode::Truncate)
+            .expect("the in-memory disk should not fail");
+        file.write_all_at(&[bytes], 0).expect("the in-memory disk should not fail");
     }
     let options = LogOptions {
         partition_dir: Path::new(PARTITION_DIR).into(),
@@ -82,14 +86,18 @@ fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: true,
     };
-    let (log, _) = Log::open(Arc::clone(&disk) as Arc<dyn Disk>, options).expect("a log");
+    let (log, _) = Log::open(Arc::clone(&disk) as Arc<dyn Disk>, options).expect("the log should open");
     (disk, log)
 }
 
 /// Returns all files of the partition directory, sorted by name.
 fn files(disk: &FaultyMemDisk) -> Files {
-    let entries = disk.list(Path::new(PARTITION_DIR)).expect("a disk in memory").into_iter();
-    let read = |name: &str| disk.read(&Path::new(PARTITION_DIR).join(name)).expect("a disk in memory").expect("a file");
+    let entries = disk.list(Path::new(PARTITION_DIR)).expect("the in-memory disk should not fail").into_iter();
+    let read = |name: &str| {
+        disk.read(&Path::new(PARTITION_DIR).join(name))
+            .expect("the in-memory disk should not fail")
+            .expect("the file should exist")
+    };
     entries.map(|entry| (entry.name.clone(), read(&entry.name))).collect()
 }
 
@@ -105,13 +113,13 @@ fn format_file(name: &str, bytes: &[u8]) -> Vec<String> {
         return vec![format!("{bytes:?}")];
     }
     let batches = Batches::new(bytes).map(|batch| {
-        let batch = batch.expect("a batch");
-        batch.verify_crc().expect("its checksum");
+        let batch = batch.expect("the batch should parse");
+        batch.verify_crc().expect("the batch CRC should match");
         let mut scratch = Vec::new();
         let records: Vec<String> = batch
             .records(&mut scratch, 1 << 20)
             .expect("records")
-            .map(|record| format!("{:?}", record.expect("a record")))
+            .map(|record| format!("{:?}", record.expect("the record should decode")))
             .collect();
         let mut header = batch.header;
         if header.codec() != Some(Codec::None) {
@@ -125,12 +133,12 @@ fn format_file(name: &str, bytes: &[u8]) -> Vec<String> {
 /// Appends the records written between two compactions. They are all in the active segment, which compaction does not
 /// touch.
 fn append_new(log: &mut Log, cleaned: &Files) {
-    log.roll().expect("a disk in memory");
+    log.roll().expect("the in-memory disk should not fail");
     let end = log.log_end();
     for (_, bytes) in cleaned.iter().filter(|(name, _)| name.ends_with(".log")) {
         let new = Batches::new(bytes).map(Result::unwrap).filter(|batch| batch.header.base_offset >= end);
         for batch in new.collect::<Vec<_>>() {
-            log.append_with_gaps(Timestamp(0), batch.bytes()).expect("a disk in memory");
+            log.append_with_gaps(Timestamp(0), batch.bytes()).expect("the in-memory disk should not fail");
         }
     }
 }
@@ -145,16 +153,22 @@ impl CompactionThrottle for NoThrottle {
 fn clean(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool {
     let end = log.log_end();
     let bound = log.producers().first_unstable_offset(end).unwrap_or(end);
-    if log.cleanable_stats(now, bound).expect("a disk in memory").is_none() {
+    if log.cleanable_stats(now, bound).expect("the in-memory disk should not fail").is_none() {
         return false;
     }
-    let plan = log.plan_cleaning(now, bound).expect("a disk in memory").expect("it is dirty");
+    let plan = log
+        .plan_cleaning(now, bound)
+        .expect("the in-memory disk should not fail")
+        .expect("the log should have dirty records");
     let limits = KeyMapConfig { map_bytes_max: 1 << 16, hash_seed: (1, 2) };
     let mut cleaning = CompactionRun::start(Arc::clone(disk) as Arc<dyn Disk>, plan.clone(), limits, &NoThrottle)
-        .expect("a disk in memory");
-    while let Some(segment) = cleaning.next_segment().expect("a disk in memory") {
-        let old = log.swap_in_cleaned(&plan, segment).expect("a disk in memory").expect("nothing has changed");
-        old.remove(disk.as_ref()).expect("a disk in memory");
+        .expect("the in-memory disk should not fail");
+    while let Some(segment) = cleaning.next_segment().expect("the in-memory disk should not fail") {
+        let old = log
+            .swap_in_cleaned(&plan, segment)
+            .expect("the in-memory disk should not fail")
+            .expect("the log should be unchanged since the plan");
+        old.remove(disk.as_ref()).expect("the in-memory disk should not fail");
     }
     log.set_cleaner_offset(cleaning.cleaned_end_offset());
     true
@@ -163,7 +177,7 @@ fn clean(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool {
 /// Returns the number after `name=` in a step.
 fn parse_step_param(step: &str, name: &str) -> i64 {
     let found = step.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
-    found.unwrap_or_else(|| panic!("{name} in {step}")).parse().expect("a number")
+    found.unwrap_or_else(|| panic!("{name} in {step}")).parse().expect("the value should be a number")
 }
 
 #[test]
@@ -173,7 +187,7 @@ fn compaction_output_matches_kafka() {
         let (mut stage, mut waited) = (0, 0);
         for step in case.steps.split("; ") {
             if let Some(ms) = step.strip_prefix("wait ") {
-                waited += ms.parse::<i64>().expect("a number");
+                waited += ms.parse::<i64>().expect("the value should be a number");
             }
             if !step.starts_with("clean ") {
                 continue;
@@ -203,23 +217,23 @@ fn compaction_output_matches_kafka() {
             if config.delete {
                 let end = log.log_end();
                 log.apply_retention(now, end)
-                    .expect("a disk in memory")
+                    .expect("the in-memory disk should not fail")
                     .iter()
-                    .for_each(|old| old.remove(disk.as_ref()).expect("a disk in memory"));
+                    .for_each(|old| old.remove(disk.as_ref()).expect("the in-memory disk should not fail"));
             }
             assert_eq!(format_files(&files(&disk)), format_files(after), "{context}");
             cleanings += 1;
         }
     }
-    assert!(cleanings >= 45, "{cleanings} cleanings were compared");
+    assert!(cleanings >= 45, "only {cleanings} compactions were compared");
 }
 
 /// Creates a log of small segments with plain records and transactions, about half of which are aborted.
 fn sample_log(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>) {
     let disk = Arc::new(FaultyMemDisk::new(seed));
-    disk.create_dir(Path::new("/d")).expect("a disk in memory");
-    let mut log =
-        Log::create(Arc::clone(&disk) as Arc<dyn Disk>, small_segment_options(Offset::ZERO)).expect("a disk in memory");
+    disk.create_dir(Path::new("/d")).expect("the in-memory disk should not fail");
+    let mut log = Log::create(Arc::clone(&disk) as Arc<dyn Disk>, small_segment_options(Offset::ZERO))
+        .expect("the in-memory disk should not fail");
     let (mut rng, mut newest) = (SeededRng::new(seed), BTreeMap::new());
     for number in 0..60_i64 {
         let (key, value) = (vec![b'a' + rng.below(6) as u8], number.to_string().into_bytes());
@@ -247,7 +261,7 @@ fn sample_log(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>
             newest.insert(key, value);
         }
     }
-    log.flush().expect("a disk in memory");
+    log.flush().expect("the in-memory disk should not fail");
     (disk, log, newest)
 }
 
@@ -264,19 +278,20 @@ fn small_segment_options(recovery_point: Offset) -> LogOptions {
 }
 
 fn append(log: &mut Log, batch: &[u8]) {
-    log.append(Timestamp(0), &ValidBatch::internal(batch).expect("a batch"), LeaderEpoch(0)).expect("a disk in memory");
+    log.append(Timestamp(0), &ValidBatch::internal(batch).expect("the batch should parse"), LeaderEpoch(0))
+        .expect("the in-memory disk should not fail");
 }
 
 /// Returns the latest committed value of each key, as a `read_committed` consumer sees it.
 fn read_all(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let (mut at, end, mut found) = (log.log_start(), log.log_end(), BTreeMap::new());
-    let aborted = log.aborted(at, end).expect("a disk in memory");
+    let aborted = log.aborted(at, end).expect("the in-memory disk should not fail");
     while at < end {
-        let slice = log.read(at, end, 1 << 20, true).expect("a disk in memory");
-        let bytes = log.read_slice(&slice).expect("a disk in memory");
+        let slice = log.read(at, end, 1 << 20, true).expect("the in-memory disk should not fail");
+        let bytes = log.read_slice(&slice).expect("the in-memory disk should not fail");
         let before = at;
         for batch in Batches::new(&bytes).map_while(Result::ok) {
-            batch.verify_crc().expect("its checksum");
+            batch.verify_crc().expect("the batch CRC should match");
             let (header, mut scratch) = (batch.header, Vec::new());
             at = header.next_offset();
             let is_aborted = header.is_transactional()
@@ -285,7 +300,10 @@ fn read_all(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
                 continue;
             }
             for record in batch.records(&mut scratch, 1 << 20).expect("records").map(Result::unwrap) {
-                found.insert(record.key.expect("a key").to_vec(), record.value.expect("a value").to_vec());
+                found.insert(
+                    record.key.expect("the record should have a key").to_vec(),
+                    record.value.expect("the record should have a value").to_vec(),
+                );
             }
         }
         if at == before {
@@ -306,7 +324,7 @@ fn tombstone_stays_until_log_is_dirty_again() {
     (0..20).for_each(|_| append(&mut log, &filler_batch()));
     assert!(clean(&disk, &mut log, Timestamp(1_000)));
     let much_later = Timestamp(1_000 + 400 * DAY_MS);
-    assert!(!clean(&disk, &mut log, much_later), "nothing is new");
+    assert!(!clean(&disk, &mut log, much_later), "a log without dirty records should not be compacted");
     (0..20).for_each(|_| append(&mut log, &filler_batch()));
     let before = log.size_bytes();
     assert!(clean(&disk, &mut log, much_later) && log.size_bytes() < before);
@@ -326,17 +344,17 @@ fn i15_power_loss_during_compaction_loses_no_latest_value() {
         for operations in 0.. {
             let (disk, mut log, newest) = sample_log(seed);
             let recovery_point = log.recovery_point();
-            assert_eq!(read_all(&mut log), newest, "before the cleaning");
+            assert_eq!(read_all(&mut log), newest, "before compaction");
             disk.schedule_power_loss(operations);
             assert!(clean(&disk, &mut log, Timestamp(1_000)));
             let before = log.size_bytes();
-            assert_eq!(read_all(&mut log), newest, "seed {seed}: after the cleaning");
+            assert_eq!(read_all(&mut log), newest, "seed {seed}: after compaction");
             let Some(left) = disk.take_crashed_disk() else { break };
             let left: Arc<dyn Disk> = Arc::new(left);
-            let (mut again, _) =
-                Log::open(Arc::clone(&left), small_segment_options(recovery_point)).expect("a disk in memory");
-            assert_eq!(read_all(&mut again), newest, "seed {seed}, a cut after {operations} operations");
-            assert!(again.size_bytes() >= before, "nothing is gone that the cleaning has left");
+            let (mut again, _) = Log::open(Arc::clone(&left), small_segment_options(recovery_point))
+                .expect("the in-memory disk should not fail");
+            assert_eq!(read_all(&mut again), newest, "seed {seed}, power loss after {operations} operations");
+            assert!(again.size_bytes() >= before, "nothing that compaction retained should be lost");
             power_losses += 1;
         }
     }

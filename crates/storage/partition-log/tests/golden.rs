@@ -4,7 +4,7 @@
 //! must match the output of Kafka's dump tool (`golden/dumped.txt`). Indexes rebuilt from the `.log` files must be
 //! byte-identical to Kafka's. `golden/make.sh` regenerates the data.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
+#![expect(clippy::unwrap_used, reason = "test code may panic")]
 
 use record::Batches;
 use std::collections::BTreeMap;
@@ -257,7 +257,7 @@ fn producer_snapshots_match_kafka_dump() {
             let states = ProducerStates::from_snapshot(&bytes).unwrap();
             let expected = dumped.get(&(topic.to_owned(), offset.0)).cloned().unwrap_or_default();
             assert_eq!(rows(&states), expected, "{topic} {offset}");
-            assert_eq!(states.to_snapshot(), bytes, "{topic} {offset}: what we write is what Kafka wrote");
+            assert_eq!(states.to_snapshot(), bytes, "{topic} {offset}: the snapshot should match Kafka's");
         }
     }
 }
@@ -335,6 +335,10 @@ fn aborted_transactions_are_found() {
         assert_eq!(found.len(), lines.len());
         found.iter().zip(&lines).for_each(|(entry, line)| assert!(line.ends_with(&format_entry(entry)), "{line}"));
         log.truncate_to(Offset(30)).unwrap();
-        assert_eq!(log.aborted(Offset::ZERO, end).unwrap(), found[..2], "what was cut off is not aborted any more");
+        assert_eq!(
+            log.aborted(Offset::ZERO, end).unwrap(),
+            found[..2],
+            "truncated transactions should no longer be listed as aborted"
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! Checks that appends and lookups in a warm log do not allocate, apart from occasional index growth and index reads.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
+#![expect(clippy::unwrap_used, reason = "test code may panic")]
 
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
@@ -54,5 +54,8 @@ fn warm_log_does_not_allocate_per_append_or_read() {
         }
     });
     let few = u64::try_from(ROUNDS).unwrap() / 100;
-    assert!(appending <= few && reading <= few, "{appending} and {reading} allocations of {ROUNDS} appends and reads");
+    assert!(
+        appending <= few && reading <= few,
+        "{appending} allocations in {ROUNDS} appends, and {reading} in as many reads"
+    );
 }

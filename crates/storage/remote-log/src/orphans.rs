@@ -65,10 +65,10 @@ mod tests {
             detector.apply(&tp(1), &Event::SegmentAdded(segment(id, (0, 9), &[(0, 0)])));
         }
         detector.apply(&tp(1), &change(2, SegmentState::DeleteStarted));
-        assert!(!detector.is_orphan(&object(2)), "its deletion goes on");
+        assert!(!detector.is_orphan(&object(2)), "a segment that is still being deleted is not an orphan");
         detector.apply(&tp(1), &change(2, SegmentState::DeleteFinished));
         assert!(detector.is_orphan(&object(2)) && !detector.is_orphan(&object(1)));
-        assert!(!detector.is_orphan(&object(9)), "another cluster's");
+        assert!(!detector.is_orphan(&object(9)), "another cluster's object is not an orphan");
         assert!(!detector.is_orphan("tiers/notes.txt") && !detector.is_orphan(""));
         // The segment now belongs to a restored topic.
         detector.apply(&tp(5), &Event::SegmentAdded(segment(3, (0, 9), &[(0, 0)])));

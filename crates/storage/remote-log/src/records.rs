@@ -73,10 +73,12 @@ pub enum DeletionState {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteMetadataError {
     /// The bytes are not a valid message.
-    #[error("it is malformed: {0}")]
+    #[error("malformed record: {0}")]
     Malformed(#[from] DecodeError),
     /// The record has a type or version that Kafka 4.4 does not define.
-    #[error("it has frame version {frame}, type {kind}, version {version}: another version of Kafka wrote it")]
+    #[error(
+        "unsupported record (frame version {frame}, type {kind}, version {version}); it was written by another version of Kafka"
+    )]
     Unknown {
         /// The frame version.
         frame: u32,
@@ -156,7 +158,7 @@ pub fn encode(tp: &TopicIdPartition, event: &Event) -> Vec<u8> {
             record.encode(&mut writer, 0)
         }
     };
-    written.expect("names and custom metadata were validated on input");
+    written.expect("names and custom metadata should have been validated on input");
     writer.buf
 }
 

@@ -23,7 +23,7 @@ impl TopicDefinition {
     /// Serializes the definition as the header value.
     #[must_use]
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("numbers and strings serialize to JSON")
+        serde_json::to_string(self).expect("numbers and strings should serialize to JSON")
     }
 
     /// Parses a header value. Returns `None` if it is malformed.

@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let log = std::fs::read(files.join("segment.log"))?;
     let mut epochs = Vec::new();
     for entry in text("epochs")?.split(',') {
-        let (epoch, offset) = entry.split_once(':').ok_or("an epoch is EPOCH:OFFSET")?;
+        let (epoch, offset) = entry.split_once(':').ok_or("an epoch must have the form EPOCH:OFFSET")?;
         epochs.push((LeaderEpoch(epoch.parse()?), Offset(offset.parse()?)));
     }
     let tp = TopicIdPartition {

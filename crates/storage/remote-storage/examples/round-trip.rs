@@ -71,11 +71,11 @@ async fn main() -> Result<(), String> {
     let mut read = vec![0; records.len()];
     let len = records.read_at(0, &mut read);
     if read != file.0 {
-        return Err(format!("{len} bytes were read, and they are not the {} that were copied", file.0.len()));
+        return Err(format!("the {len} bytes read do not match the {} bytes uploaded", file.0.len()));
     }
     let objects = store.list().await.map_err(failed)?;
     store.delete(segment_ref.0, segment_ref.1).await.map_err(failed)?;
     let left = store.list().await.map_err(failed)?;
-    println!("copied and read {len} bytes; {} objects, {} after their deletion", objects.len(), left.len());
+    println!("uploaded and read {len} bytes; {} objects before deletion, {} after", objects.len(), left.len());
     Ok(())
 }

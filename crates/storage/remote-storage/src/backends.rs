@@ -32,7 +32,7 @@ pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn Objec
 }
 
 fn open_local_dir(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
-    std::fs::create_dir_all(path).map_err(|error| format!("{} cannot be made: {error}", path.display()))?;
+    std::fs::create_dir_all(path).map_err(|error| format!("failed to create directory {}: {error}", path.display()))?;
     let dir = LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?;
     // Local segments are removed once they are uploaded, so the upload must be durable.
     Ok(Arc::new(dir.with_fsync(true).with_automatic_cleanup(true)))

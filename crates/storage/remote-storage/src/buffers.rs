@@ -69,13 +69,13 @@ mod tests {
     fn buffer_is_reused_after_last_slice_is_dropped() {
         let buffers = Arc::new(BufferPool::default());
         let part = buffers.share(vec![7; MIN_POOLED_BYTES]).slice(5..10);
-        assert_eq!(buffers.take(MIN_POOLED_BYTES)[0], 0, "it is still read");
+        assert_eq!(buffers.take(MIN_POOLED_BYTES)[0], 0, "a buffer that is still in use should not be reused");
         drop(part);
-        assert_eq!(buffers.take(100)[0], 0, "a small read would hold all of it");
+        assert_eq!(buffers.take(100)[0], 0, "a small read should not take a large buffer");
         assert_eq!(buffers.take(MIN_POOLED_BYTES), vec![7; MIN_POOLED_BYTES]);
         drop(buffers.share(vec![7; 4 * MIN_POOLED_BYTES]));
         drop(buffers.share(buffers.take(MIN_POOLED_BYTES)));
-        assert_eq!(buffers.take(4 * MIN_POOLED_BYTES)[0], 7, "a short chunk has used it in between");
+        assert_eq!(buffers.take(4 * MIN_POOLED_BYTES)[0], 7, "the buffer should be reused after serving a short chunk");
         (0..5).for_each(|_| drop(buffers.share(vec![7; MIN_POOLED_BYTES])));
         assert_eq!(buffers.0.lock().len(), MAX_SPARE_BUFFERS);
     }

@@ -92,8 +92,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         }
     }
 
-    /// Evicts spent values, which are kept for other readers only while the cache, plus `bytes`, is at most one third
-    /// full.
+    /// Evicts consumed values, which are kept for other readers only while the cache, plus `bytes`, is at most one
+    /// third full.
     fn evict_consumed(&self, state: &mut State<K, V>, bytes: usize) {
         state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.priority == EvictionPriority::Consumed);
     }
@@ -139,13 +139,13 @@ mod tests {
         for key in 0..4 {
             cache.get_or_insert(&key, 25).set(key).unwrap();
         }
-        assert_eq!(cache.get_or_insert(&0, 25).get(), Some(&0), "used again");
+        assert_eq!(cache.get_or_insert(&0, 25).get(), Some(&0), "the value should still be cached");
         cache.get_or_insert(&9, 50).set(9).unwrap();
         assert_eq!(cache.bytes(), 100);
         let is_cached = |key| cache.get_or_insert(&key, 1).initialized();
         assert!(is_cached(0) && is_cached(9) && !is_cached(1));
         assert!(cache.get_or_insert(&7, 1000).get().is_none());
-        assert_eq!(cache.bytes(), 1000, "one that is larger than all stands alone");
+        assert_eq!(cache.bytes(), 1000, "a value larger than the cache should evict all others");
     }
 
     /// Simulates interleaved readers that each read their chunks in four parts and prefetch two chunks. Returns the

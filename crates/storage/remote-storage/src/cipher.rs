@@ -107,7 +107,8 @@ impl Keys {
     }
 
     fn unwrap_data_key(&self, encryption: &Encryption) -> Result<Cipher, ObjectDecodeError> {
-        let invalid = |reason: &dyn std::fmt::Display| ObjectDecodeError::Manifest(format!("its key: {reason}"));
+        let invalid =
+            |reason: &dyn std::fmt::Display| ObjectDecodeError::Manifest(format!("invalid data key: {reason}"));
         let (id, wrapped) =
             encryption.data_key.split_once(':').ok_or_else(|| invalid(&"the key pair id is missing"))?;
         let pair = self.key_pairs.get(id).ok_or_else(|| ObjectDecodeError::Encrypted(id.to_owned()))?;
@@ -157,7 +158,7 @@ impl Cipher {
         if sealed.is_empty() {
             return Ok(Vec::new());
         }
-        let damaged = || ObjectDecodeError::Chunk("it is not what was encrypted".to_owned());
+        let damaged = || ObjectDecodeError::Chunk("authentication failed during decryption".to_owned());
         let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
         let mut plain = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);

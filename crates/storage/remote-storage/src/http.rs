@@ -48,8 +48,8 @@ impl HttpService for Service {
         let (head, body) = response
             .map_err(|error| match error {
                 network::HttpError::Connect(_) => HttpError::new(HttpErrorKind::Connect, error),
-                // The server may close a pooled connection while a request is sent. Every request of ours is
-                // idempotent, and this kind makes `object_store` retry it.
+                // The server may close a pooled connection while a request is sent. All requests made here are
+                // idempotent, and this error kind makes `object_store` retry them.
                 _ => HttpError::new(HttpErrorKind::Request, error),
             })?
             .into_parts();

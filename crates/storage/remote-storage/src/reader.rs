@@ -184,13 +184,13 @@ impl Reader {
             let (reader, copied, manifest) = (Arc::clone(self), copied.clone(), Arc::clone(manifest));
             tokio::spawn(async move {
                 if let Err(error) = cell.get_or_try_init(|| reader.load_chunk(&copied, &manifest, at)).await {
-                    tracing::debug!(%error, "a chunk could not be fetched ahead: its reader will try again");
+                    tracing::debug!(%error, "failed to prefetch a chunk; its reader will retry");
                 }
             });
         }
     }
 
-    /// Marks the chunks of the reader's previous fetch as spent. Keeps those of this fetch unless the segment ends,
+    /// Marks the chunks of the reader's previous fetch as consumed. Keeps those of this fetch unless the segment ends,
     /// because the next fetch may start with a batch that is partial here.
     fn mark_consumed(&self, copied: &RemoteSegmentRef, manifest: &Manifest, read: Range<u64>) {
         let chunks = &manifest.chunks;
@@ -258,7 +258,7 @@ impl Reader {
         let read = self.bytes(copied, manifest, position, raw.len()).await?.read_at(0, &mut raw);
         let header = BatchHeader::parse(&raw[..read]).map_err(|error| copied.corruption_error(error))?;
         if position + header.size as u64 > manifest.chunks.file_bytes {
-            return Err(copied.corruption_error("its last batch is cut off"));
+            return Err(copied.corruption_error("the last batch is incomplete"));
         }
         Ok(Some(header))
     }
@@ -291,7 +291,7 @@ impl Reader {
         let first = loop {
             let header = self.header(copied, &manifest, position).await?;
             let header =
-                header.ok_or_else(|| copied.corruption_error(format!("it lacks the record at offset {from}")))?;
+                header.ok_or_else(|| copied.corruption_error(format!("the record at offset {from} is missing")))?;
             if header.last_offset() >= from {
                 break header;
             }

@@ -195,8 +195,7 @@ fn parse_bool(value: &Value<'_>, name: &str) -> Result<bool, ConfigError> {
 }
 
 fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
-    let needed =
-        |name: &str| value(name).ok_or_else(|| format!("{name} is required: there is no remote store without it"));
+    let needed = |name: &str| value(name).ok_or_else(|| format!("{name} is required for remote storage"));
     let class = needed("storage.backend.class")?;
     match class.rsplit('.').next().unwrap_or_default() {
         "FileSystemStorage" => Ok(Backend::FileSystem(needed("storage.root")?.into())),
@@ -204,7 +203,7 @@ fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
             let key = match (value("storage.aws.access.key.id"), value("storage.aws.secret.access.key")) {
                 (Some(id), Some(secret)) => Some((id, Secret(secret))),
                 (None, None) => None,
-                _ => return Err("storage.aws.access.key.id and storage.aws.secret.access.key go together".into()),
+                _ => return Err("storage.aws.access.key.id and storage.aws.secret.access.key must be set together".into()),
             };
             Ok(Backend::S3 {
                 bucket: needed("storage.s3.bucket.name")?,
@@ -228,20 +227,23 @@ fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
             Ok(Backend::Google { bucket, credentials, endpoint: value("storage.gcs.endpoint.url") })
         }
         _ => Err(format!(
-            "storage.backend.class={class} is no store of this version: it has S3Storage, AzureBlobStorage, GcsStorage and FileSystemStorage"
+            "storage.backend.class={class} is not supported; use S3Storage, AzureBlobStorage, GcsStorage or FileSystemStorage"
         ).into()),
     }
 }
 
 fn parse_azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
-    let container = value("storage.azure.container.name")
-        .ok_or("storage.azure.container.name is missing: without it there is no store")?;
+    let container =
+        value("storage.azure.container.name").ok_or("storage.azure.container.name is required for remote storage")?;
     let [mut account, mut key, mut endpoint, mut sas] = ["account.name", "account.key", "endpoint.url", "sas.token"]
         .map(|name| value(&format!("storage.azure.{name}")));
     if let Some(connection) = value("storage.azure.connection.string") {
         if account.is_some() || key.is_some() || endpoint.is_some() {
             let reason = "it already specifies the account, key and endpoint";
-            return Err(format!("storage.azure.connection.string stands alone: {reason}").into());
+            return Err(format!(
+                "storage.azure.connection.string cannot be combined with other connection configs: {reason}"
+            )
+            .into());
         }
         let part = |name: &str| {
             let parts = connection.split(';').filter_map(|part| part.split_once('='));
@@ -273,8 +275,10 @@ fn encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, ConfigErr
     let key_pairs = key_pairs.collect::<Result<Vec<_>, ConfigError>>()?;
     let active = match value("encryption.key.pair.id").filter(|_| is_on) {
         Some(id) if ids.contains(&id.as_str()) => Some(id),
-        Some(id) => return Err(format!("encryption.key.pair.id={id} is none of encryption.key.pairs").into()),
-        None if is_on => return Err("encryption.key.pair.id is missing: it says which key pair is used".into()),
+        Some(id) => return Err(format!("encryption.key.pair.id={id} is not listed in encryption.key.pairs").into()),
+        None if is_on => {
+            return Err("encryption.key.pair.id is missing: set it to the ID of the key pair to encrypt with".into());
+        }
         None => None,
     };
     Ok((!key_pairs.is_empty()).then_some(EncryptionSettings { active, key_pairs }))
@@ -327,7 +331,7 @@ mod tests {
             ("storage.backend.class=S3Storage", "storage.s3.bucket.name"),
             ("storage.backend.class=S3Storage storage.s3.bucket.name=b storage.aws.access.key.id=i", "secret"),
             (&format!("{dir} encryption.enabled=true"), "encryption.key.pair.id"),
-            (&format!("{dir} encryption.enabled=true encryption.key.pair.id=k"), "none of"),
+            (&format!("{dir} encryption.enabled=true encryption.key.pair.id=k"), "is not listed in"),
             (&format!("{dir} encryption.key.pairs=k"), "encryption.key.pairs.k.public.key.file"),
             ("storage.backend.class=AzureBlobStorage", "storage.azure.container.name"),
             ("storage.backend.class=GcsStorage", "storage.gcs.bucket.name"),

@@ -24,7 +24,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RemoteStorageError {
     /// The object does not exist.
-    #[error("{0} is not in the store")]
+    #[error("object {0} was not found in remote storage")]
     NotFound(String),
     /// The object store is unreachable or rejected the request.
     #[error("remote storage request failed: {0}")]
@@ -38,7 +38,7 @@ pub enum RemoteStorageError {
         source: ObjectDecodeError,
     },
     /// The local segment cannot be read.
-    #[error("the segment cannot be read: {0}")]
+    #[error("failed to read the local segment: {0}")]
     Disk(String),
 }
 
@@ -332,7 +332,10 @@ impl Store {
 }
 
 /// Reads the body of a response into a pooled buffer.
-#[expect(clippy::disallowed_methods, reason = "a folder is read on the threads that object_store uses for it too")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the directory backend is read on the same blocking threads that object_store uses for it"
+)]
 async fn read_body(buffers: Arc<BufferPool>, found: GetResult) -> Result<Bytes, RemoteStorageError> {
     let len = usize::try_from(found.range.end - found.range.start).unwrap_or(usize::MAX);
     let failed =

@@ -58,7 +58,7 @@ pub struct Codec {
 /// Panics if the decoded message cannot be encoded in the same version, or if its encoded length differs from the
 /// computed one. Both indicate a codec bug.
 pub fn round_trip<'a, T: Decode<'a> + Encode>(bytes: &'a [u8], version: i16) -> Result<Vec<u8>, DecodeError> {
-    Ok(transcode::<T>(bytes, version, version)?.expect("what was decoded can be encoded"))
+    Ok(transcode::<T>(bytes, version, version)?.expect("a decoded message should encode"))
 }
 
 /// Decodes a message of version `from` and encodes it in version `to`.
@@ -79,8 +79,8 @@ pub fn transcode<'a, T: Decode<'a> + Encode>(
     let message = T::decode(&mut Reader::new(bytes), from)?;
     let mut writer = Writer::default();
     Ok(message.encode(&mut writer, to).map(|()| {
-        let announced = message.encoded_len(to).expect("what was written has a length");
-        assert_eq!(writer.wire_len(), announced, "the announced length is the written one");
+        let announced = message.encoded_len(to).expect("an encoded message should have a length");
+        assert_eq!(writer.wire_len(), announced, "the computed length should equal the written length");
         writer.buf
     }))
 }

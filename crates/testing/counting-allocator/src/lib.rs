@@ -1,13 +1,14 @@
-//! An allocator that counts, for tests of what a thing costs: each names it as its own.
+//! A counting allocator for tests that measure memory use. Each test binary declares it as its global allocator:
 //!
 //! ```
 //! #[global_allocator]
 //! static ALLOCATOR: thalweg_counting_allocator::Counting = thalweg_counting_allocator::Counting;
 //! ```
 //!
-//! It knows no limit: `fuzz/src/heap.rs` has one, and ends the process.
+//! It enforces no limit. The allocator in `fuzz/src/heap.rs` does, and terminates the process when the limit is
+//! exceeded.
 
-#![expect(unsafe_code, reason = "an allocator that counts can only be written so")]
+#![expect(unsafe_code, reason = "implementing GlobalAlloc requires unsafe code")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

@@ -9,7 +9,7 @@ static ALLOCATOR: thalweg_counting_allocator::CountingAllocator = thalweg_counti
 const BYTES: usize = 1 << 24;
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "another thread's allocations are told apart")]
+#[expect(clippy::disallowed_methods, reason = "checks that another thread's allocations are counted separately")]
 fn counts_allocations_per_thread_and_live_bytes() {
     let (calls, live) = (thalweg_counting_allocator::thread_allocations(), thalweg_counting_allocator::live_bytes());
     let mut bytes: Vec<u8> = black_box(Vec::with_capacity(BYTES));
@@ -17,15 +17,26 @@ fn counts_allocations_per_thread_and_live_bytes() {
     assert_live_bytes_delta(live, BYTES);
     bytes.reserve_exact(2 * BYTES);
     black_box(&mut bytes);
-    assert_eq!(thalweg_counting_allocator::thread_allocations() - calls, 2, "a block that grows");
+    assert_eq!(
+        thalweg_counting_allocator::thread_allocations() - calls,
+        2,
+        "a reallocation should count as an allocation"
+    );
     assert_live_bytes_delta(live, 2 * BYTES);
     drop(bytes);
-    assert_eq!(thalweg_counting_allocator::thread_allocations() - calls, 2, "freeing is none");
+    assert_eq!(
+        thalweg_counting_allocator::thread_allocations() - calls,
+        2,
+        "freeing should not count as an allocation"
+    );
     assert_live_bytes_delta(live, 0);
     let calls = thalweg_counting_allocator::thread_allocations();
     let many = || (0..1_000).map(|_| black_box(vec![7_u8; BYTES / 1_000])).collect::<Vec<_>>();
     let held = std::thread::spawn(many).join();
-    assert!(thalweg_counting_allocator::thread_allocations() - calls < 100, "those of another thread are its own");
+    assert!(
+        thalweg_counting_allocator::thread_allocations() - calls < 100,
+        "another thread's allocations should not be counted"
+    );
     assert_live_bytes_delta(live, BYTES);
     drop(held);
 }
@@ -34,6 +45,6 @@ fn counts_allocations_per_thread_and_live_bytes() {
 #[track_caller]
 fn assert_live_bytes_delta(before: i64, bytes: usize) {
     let held = thalweg_counting_allocator::live_bytes() - before;
-    let bytes = i64::try_from(bytes).expect("a length");
-    assert!((held - bytes).abs() < 1 << 20, "{held} bytes are held, not {bytes}");
+    let bytes = i64::try_from(bytes).expect("the length should fit in an i64");
+    assert!((held - bytes).abs() < 1 << 20, "{held} bytes are allocated, expected {bytes}");
 }

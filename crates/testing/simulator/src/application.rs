@@ -110,7 +110,7 @@ impl Instance {
         let instance_dir = state_dir.join(NAME).join("0");
         let written = std::fs::create_dir_all(&instance_dir)
             .and_then(|()| std::fs::write(instance_dir.join("process"), Uuid::random(rng).to_string()));
-        written.expect("a temporary folder can be written");
+        written.expect("the temporary directory should be writable");
         Instance { process: None, state_dir }
     }
 }
@@ -178,7 +178,7 @@ impl Application {
                 None if *self.has_topics.borrow() && self.rng.below(50) == 0 => self.start(at, between),
                 None | Some(None) => {}
                 Some(Some(Err(error))) if !is_cluster_unreachable(&error) => {
-                    return Err(format!("an instance of the application has ended: {error}"));
+                    return Err(format!("an application instance exited: {error}"));
                 }
                 Some(Some(_)) => self.kill(at, between),
             }
@@ -191,7 +191,7 @@ impl Application {
     fn start(&mut self, at: usize, between: &SimNetwork) {
         let options =
             streams::StreamsOptions { state_dir: self.instances[at].state_dir.clone(), ..self.options.clone() };
-        let app = App::new(NAME, count_words, options).expect("the topology is sound");
+        let app = App::new(NAME, count_words, options).expect("the topology should be valid");
         self.handle.replace(Some(app.handle()));
         let main_fn = async |client, mut stop: watch::Receiver<bool>| {
             app.run_on_current_thread(client, async { drop(stop.wait_for(|stop| *stop).await) }).await
@@ -208,7 +208,7 @@ impl Application {
     /// Picks a random instance and stops it gracefully, kills it, or replaces it with one on a new machine.
     pub(crate) fn stop_random_instance(&mut self, between: &mut SimNetwork, trace: &mut Trace) {
         let (at, stop_mode) = (self.rng.below(INSTANCES as u64) as usize, self.rng.below(6));
-        trace.record("end of an instance", [at as i64, stop_mode.cast_signed(), 0, 0]);
+        trace.record("instance exit", [at as i64, stop_mode.cast_signed(), 0, 0]);
         match &self.instances[at].process {
             Some(process) if stop_mode == 0 => drop(process.stop.send_replace(true)),
             _ => self.kill(at, between),

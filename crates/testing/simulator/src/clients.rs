@@ -107,7 +107,7 @@ impl<T> InFlightRequests<T> {
     ) {
         self.correlation += 1;
         let frame = frame::encode_request(R::KEY, version, self.correlation, Some(&self.name), request);
-        cx.outbox.push((frame.expect("the simulator's requests fit their versions"), expects_response));
+        cx.outbox.push((frame.expect("the simulator's requests should be valid in their versions"), expects_response));
     }
 
     fn next(&mut self) -> Option<(i16, T)> {
@@ -130,7 +130,7 @@ impl<T> InFlightRequests<T> {
         {
             cx.disconnect = true;
             if !cx.had_disk_fault && !cx.model.is_corrupt {
-                cx.model.violation(format!("{} waits for reply {correlation} for a minute", self.name));
+                cx.model.violation(format!("{} has waited a minute for response {correlation}", self.name));
             }
         }
     }
@@ -167,7 +167,7 @@ fn is_stale_metadata_error(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -
 fn decode<'a, R: Request>(frame: &'a [u8], version: i16) -> Result<R::Response<'a>, String> {
     let mut reader = Reader::new(frame);
     frame::decode_response_header(&mut reader, R::KEY, version).map_err(|error| error.to_string())?;
-    R::Response::decode(&mut reader, version).map_err(|error| format!("a reply to {}: {error}", R::KEY.name()))
+    R::Response::decode(&mut reader, version).map_err(|error| format!("invalid {} response: {error}", R::KEY.name()))
 }
 
 /// Returns a random element, or `None` if `from` is empty.

@@ -160,8 +160,10 @@ impl Machine {
     /// Returns the end offset of the newest metadata snapshot on disk, or 0. Listing a directory triggers no disk
     /// faults.
     pub(crate) fn snapshot_end(&self) -> Offset {
-        let files =
-            self.disk.list(&Path::new("/d1").join(raft_runtime::METADATA_DIR)).expect("the metadata dir is there");
+        let files = self
+            .disk
+            .list(&Path::new("/d1").join(raft_runtime::METADATA_DIR))
+            .expect("the metadata log directory should exist");
         let snapshots = files.iter().filter_map(|file| raft::SnapshotId::parse(&file.name));
         snapshots.map(|snapshot| snapshot.end_offset).max().unwrap_or(Offset::ZERO)
     }

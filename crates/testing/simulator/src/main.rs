@@ -88,12 +88,14 @@ fn parse() -> Result<Args, String> {
             }
             _ => {
                 let usage = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
-                return Err(format!("`{word}` is not known; {usage}"));
+                return Err(format!("unknown argument `{word}`; {usage}"));
             }
         }
     }
     if args.split_roles && (args.nodes > 1 || args.tiered_storage || args.streams || args.controls) {
-        return Err("--roles has clusters of its own: leave out --nodes, --tiered-storage, --streams and --controls".to_owned());
+        return Err(
+            "--roles defines its own clusters; remove --nodes, --tiered-storage, --streams and --controls".to_owned()
+        );
     }
     Ok(args)
 }
@@ -108,7 +110,7 @@ fn main() -> ExitCode {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "the time that a run took is told, nothing depends on it")]
+#[expect(clippy::disallowed_methods, reason = "the elapsed time is only printed and does not affect the run")]
 fn seeds(args: &Args) -> Result<(), String> {
     let started = Instant::now();
     let (mut steps, mut breaches) = (0, 0);
@@ -153,7 +155,7 @@ fn seeds(args: &Args) -> Result<(), String> {
             .iter()
             .for_each(|branch| println!("{:>9} times {branch:?}", seen.scenarios.count(*branch)));
     }
-    if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds have failed", args.seeds)) }
+    if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds failed", args.seeds)) }
 }
 
 fn controls(args: &Args) -> Result<(), String> {

@@ -125,11 +125,11 @@ impl Control {
             return request;
         }
         let read = FetchRequest::decode(&mut Reader::new(&request.body), request.version);
-        let mut fetch = read.expect("a node's request can be read");
+        let mut fetch = read.expect("the Fetch request should decode");
         for partition in fetch.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             partition.last_fetched_epoch = -1;
         }
-        PeerRequest::new(&fetch, request.version, request.timeout).expect("the same with another number")
+        PeerRequest::new(&fetch, request.version, request.timeout).expect("the modified Fetch request should encode")
     }
 
     /// Returns how the disk fakes syncs under this control.

@@ -104,11 +104,11 @@ struct World {
 #[must_use]
 pub fn run(options: &Options) -> RunOutcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    let runtime = runtime.expect("a runtime without sockets can be made");
+    let runtime = runtime.expect("the runtime should build");
     let mut world = match World::new(options) {
         Ok(world) => world,
         Err(reason) => {
-            let violation = Some(format!("the world cannot be made: {reason}"));
+            let violation = Some(format!("failed to create the simulated world: {reason}"));
             return RunOutcome {
                 seed: options.seed,
                 steps: 0,
@@ -127,7 +127,7 @@ pub fn run(options: &Options) -> RunOutcome {
         let message = panic.downcast_ref::<String>().cloned();
         let message =
             message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned())).unwrap_or_default();
-        world.model.force_violation(format!("the node broke an invariant of its own: {message}"));
+        world.model.force_violation(format!("the node violated an internal invariant: {message}"));
     }
     world.model.counts.reappended = world.model.logs.values().filter(|log| log.has_reappended).count() as u64;
     let outcome = RunOutcome {
@@ -295,7 +295,7 @@ impl World {
     fn check_invariants(&mut self) {
         for at in 0..self.machines.len() {
             if let Some(left) = self.machines[at].disk.take_crashed_disk() {
-                self.trace.record("power cut within", [at as i64, 0, 0, 0]);
+                self.trace.record("power loss during step", [at as i64, 0, 0, 0]);
                 self.power_loss(at, left);
             }
         }
@@ -329,11 +329,11 @@ impl World {
             self.model.counts.offline = 1;
         }
         if let Some(reason) = node.halt_reason() {
-            self.model.force_violation(format!("node {} halts: {reason}", at + 1));
+            self.model.force_violation(format!("node {} halted: {reason}", at + 1));
         }
         let failed = node.failed();
         if (is_offline || failed.is_some()) && machine.disk.faults_triggered() == 0 && !self.model.is_corrupt {
-            self.model.violation(format!("a log dir is offline though the disk did nothing wrong: {failed:?}"));
+            self.model.violation(format!("a log dir is offline although no disk fault was injected: {failed:?}"));
         }
     }
 }

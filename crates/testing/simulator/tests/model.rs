@@ -10,7 +10,7 @@ mod groups;
 #[path = "../src/model/history.rs"]
 mod history;
 #[path = "../src/model/log.rs"]
-#[expect(dead_code, reason = "the runs use the rest")]
+#[expect(dead_code, reason = "the rest is only used by simulator runs")]
 mod log;
 
 use clock_jumps::ClockJumps;
@@ -104,9 +104,9 @@ fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
 #[test]
 fn i9_detects_each_quorum_violation() {
     for (node, next, violation) in [
-        (1, status(0, 5, 9), "goes back"),
-        (1, status(1, 4, 9), "goes back"),
-        (1, status(1, 6, 9), "commits 6"),
+        (1, status(0, 5, 9), "regressed"),
+        (1, status(1, 4, 9), "regressed"),
+        (1, status(1, 6, 9), "committed 6"),
         (3, status(3, 0, 4), "ends at 4"),
         (2, Status { log_start: Offset(21), ..status(1, 21, 21) }, "snapshots end at 20"),
         (1, Status { log_start: Offset(20), ..status(1, 20, 20) }, "has loaded a snapshot"),

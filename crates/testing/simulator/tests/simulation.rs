@@ -83,7 +83,11 @@ fn invariants_hold_with_three_nodes() {
     let never = ALL_SCENARIOS
         .into_iter()
         .filter(|branch| !RARE_SCENARIOS.contains(branch) && seen.scenarios.count(*branch) == 0);
-    assert_eq!(never.collect::<Vec<_>>(), [], "a situation in which others have lost records does not come about");
+    assert_eq!(
+        never.collect::<Vec<_>>(),
+        [],
+        "these scenarios, which have caused data loss in other systems, never occurred"
+    );
 }
 
 #[test]
@@ -175,7 +179,10 @@ fn invariants_hold_with_tiered_storage() {
     for seed in 0..TIERED_SEEDS {
         let outcome = run(&Options::tiered(seed, STEPS, 1));
         if let Some(violation) = outcome.violation {
-            panic!("{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --tiered-storage --seed {seed}", outcome.trace);
+            panic!(
+                "{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --tiered-storage --seed {seed}",
+                outcome.trace
+            );
         }
         seen.add(&outcome.counts);
     }
@@ -223,7 +230,8 @@ fn streams_application_run_is_deterministic() {
 #[test]
 fn streams_application_without_transactions_is_detected() {
     for control in STREAMS_CONTROLS {
-        let (seed, outcome) = find_detecting_seed(control, 0..CONTROL_SEEDS, STREAMS_STEPS).expect("it is caught");
+        let (seed, outcome) =
+            find_detecting_seed(control, 0..CONTROL_SEEDS, STREAMS_STEPS).expect("the control should be detected");
         assert!(
             outcome.violation.as_ref().is_some_and(|reason| reason.contains("counts")),
             "{seed}: {:?}",

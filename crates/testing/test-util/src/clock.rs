@@ -20,7 +20,10 @@ pub struct PausedClockGuard {
 ///
 /// Panics if called outside a current-thread runtime, or if the clock is already paused.
 #[must_use]
-#[expect(clippy::disallowed_methods, reason = "no work is done there: it exists, which is all that tokio looks at")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the task does no work; it only has to exist to stop tokio from auto-advancing"
+)]
 pub fn pause_clock() -> PausedClockGuard {
     tokio::time::pause();
     let (running, ended) = sync_channel::<()>(0);
@@ -49,9 +52,9 @@ mod tests {
             stream.write_all(b"!").expect("writes");
         });
         let mut stream = tokio::net::TcpStream::connect(address).await.expect("connects");
-        let read = timeout(Duration::from_secs(600), stream.read_u8()).await.expect("no ten minutes have passed");
+        let read = timeout(Duration::from_secs(600), stream.read_u8()).await.expect("the timeout should not expire");
         assert_eq!(read.expect("reads"), b'!');
-        peer.expect("a thread").join().expect("no panic");
+        peer.expect("the thread should start").join().expect("the thread should not panic");
     }
 
     #[tokio::test]

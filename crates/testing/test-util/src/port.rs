@@ -20,13 +20,13 @@ impl ReservedPort {
     ///
     /// Panics if no port is available.
     #[must_use]
-    #[expect(clippy::new_without_default, reason = "no port is the default one")]
+    #[expect(clippy::new_without_default, reason = "reserving a port is not a sensible default value")]
     pub fn new() -> ReservedPort {
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a free port");
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("the socket should be created");
+        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a port should be available");
         // Linux lets several sockets bind a port if all set `SO_REUSEADDR`, as servers do, and none is listening.
         // Setting it before `bind` could select a port that another test has reserved.
-        socket.set_reuse_address(true).expect("every system knows it");
+        socket.set_reuse_address(true).expect("SO_REUSEADDR should be supported");
         let address = socket.local_addr().ok().and_then(|address| address.as_socket()).expect("bound");
         ReservedPort { address, _socket: socket }
     }
@@ -47,15 +47,19 @@ mod tests {
     #[test]
     fn connections_are_refused_unless_a_listener_is_bound() {
         let port = ReservedPort::new();
-        let refused = || TcpStream::connect(port.address()).expect_err("nobody listens").kind();
+        let refused = || TcpStream::connect(port.address()).expect_err("nothing should be listening").kind();
         assert_eq!(refused(), ErrorKind::ConnectionRefused);
         for _ in 0..2 {
-            let listener = TcpListener::bind(port.address()).expect("it is free for who knows it");
+            let listener =
+                TcpListener::bind(port.address()).expect("a listener should be able to bind the reserved port");
             TcpStream::connect(port.address()).expect("connects");
             drop(listener);
             assert_eq!(refused(), ErrorKind::ConnectionRefused);
-            let other_socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-            assert!(other_socket.bind(&port.address().into()).is_err(), "a search for a port passes it over");
+            let other_socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("the socket should be created");
+            assert!(
+                other_socket.bind(&port.address().into()).is_err(),
+                "a socket without SO_REUSEADDR should not bind the reserved port"
+            );
         }
     }
 }

@@ -38,10 +38,10 @@ impl TempDir {
             match std::fs::create_dir(&path) {
                 Ok(()) => return TempDir(path),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                Err(error) => panic!("no folder for a test: {}: {error}", path.display()),
+                Err(error) => panic!("failed to create test directory {}: {error}", path.display()),
             }
         }
-        panic!("{} has {NAMES_MAX} folders thalweg-{name}-N of earlier runs: remove them", parent.display())
+        panic!("{} contains {NAMES_MAX} thalweg-{name}-N directories from earlier runs; remove them", parent.display())
     }
 }
 
@@ -77,11 +77,11 @@ mod tests {
     #[test]
     fn leftover_directory_is_not_reused() {
         let parent = TempDir::new("parent");
-        std::fs::create_dir(parent.join("thalweg-x-0")).expect("a folder");
+        std::fs::create_dir(parent.join("thalweg-x-0")).expect("the directory should be created");
         std::fs::write(parent.join("thalweg-x-0/file"), "old").expect("writes");
         let new = TempDir::new_in(&parent, "x");
         assert!(!new.join("file").exists());
         drop(new);
-        assert!(parent.join("thalweg-x-0/file").exists(), "it is not this test's to remove");
+        assert!(parent.join("thalweg-x-0/file").exists(), "a directory from another run should not be removed");
     }
 }

@@ -43,7 +43,7 @@ async function check(name) {
 async function pages() {
   await page.goto(base);
   await waitForText(/^Problems$/);
-  await waitForText(/no member that reads them/);
+  await waitForText(/records and no members/);
   await check("overview");
   await page.keyboard.press("/");
   await page.keyboard.type("pric");
@@ -152,7 +152,7 @@ async function login() {
   await page.getByLabel("Username").fill("alice");
   await page.getByLabel("Password").fill("wrong");
   await page.keyboard.press("Enter");
-  await waitForText(/knows no user/);
+  await waitForText(/the cluster rejected the login/);
   await page.getByLabel("Password").fill("ali");
   await page.keyboard.press("Enter");
   await waitForText("0 topics");
@@ -218,7 +218,7 @@ async function nodeFailure() {
   await page.locator(".stat", { hasText: "brokers" }).getByText("3", { exact: true }).waitFor();
   expectsFailedRequests = true;
   console.log("sees three nodes");
-  await page.getByText(/broker 3 does not serve/).first().waitFor({ timeout: 2 * DEADLINE });
+  await page.getByText(/broker 3 is offline/).first().waitFor({ timeout: 2 * DEADLINE });
   await check("cluster with an offline node");
 }
 

@@ -30,7 +30,7 @@ pub(super) fn expect_tool_failure(
 ) -> Result<(), TestError> {
     let result = java.run_tool_unchecked(class, None, &[&["--bootstrap-server", address], args].concat())?;
     let output = format!("{}\n{}", result.stdout, result.stderr);
-    ensure(result.code != 0, || format!("{class} {} was not refused: {output}", args.join(" ")))?;
+    ensure(result.code != 0, || format!("{class} {} should have failed: {output}", args.join(" ")))?;
     ensure_contains(&output, words)
 }
 
@@ -229,6 +229,8 @@ pub(super) fn cluster(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let command = ["--bootstrap-server", at, "describe-producers", "--topic", "t", "--partition", "0"];
     let described = context.with_temporary_jvm(|java| java.run_tool("TransactionsCommand", &command))?;
     ensure_contains(&described, &["ProducerId", "LastSequence"])?;
-    ensure(described.trim().lines().count() == 2, || format!("one idempotent producer wrote t-0: {described}"))?;
+    ensure(described.trim().lines().count() == 2, || {
+        format!("expected exactly one idempotent producer for t-0: {described}")
+    })?;
     node.stop()
 }

@@ -120,23 +120,24 @@ fn with_users(plan: Plan, dir: &str) -> Plan {
 
 /// S45: secrets appear in no log line at any level, in no core dump, and in no world-readable file.
 fn s45_secrets_are_not_leaked(node: &Node, setup: &SecureNodeSetup, data: &Path) -> Result<(), TestError> {
-    let pem = std::fs::read_to_string(setup.dir.join("node-1.pem")).context("the node's key")?;
+    let pem = std::fs::read_to_string(setup.dir.join("node-1.pem")).context("reading the node's key")?;
     let key = pem.lines().skip_while(|line| !line.contains("PRIVATE KEY")).nth(1).unwrap_or_default();
     ensure(key.len() > 20, || "the node has no key".to_owned())?;
     let output = node.child.output_text();
-    ensure(output.contains("TRACE") || output.contains("DEBUG"), || "the log tells little".to_owned())?;
+    ensure(output.contains("TRACE") || output.contains("DEBUG"), || "the log has no DEBUG or TRACE lines".to_owned())?;
     for secret in [PASSWORD, TOKEN_KEY, &setup.token, key] {
         let line = output.lines().find(|line| line.contains(secret));
-        ensure(line.is_none(), || format!("a secret stands in the log: {line:?}"))?;
+        ensure(line.is_none(), || format!("the log contains a secret: {line:?}"))?;
     }
-    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.child.pid())).context("the node's limits")?;
+    let limits =
+        std::fs::read_to_string(format!("/proc/{}/limits", node.child.pid())).context("reading the node's limits")?;
     let cores = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap_or_default();
-    ensure(cores.split_whitespace().nth(4) == Some("1"), || format!("a crash leaves a core: {cores}"))?;
+    ensure(cores.split_whitespace().nth(4) == Some("1"), || format!("core dumps are not disabled: {cores}"))?;
     let metadata = data.join("__cluster_metadata-0");
     for entry in std::fs::read_dir(&metadata).context(metadata.display())? {
         let path = entry.context(metadata.display())?.path();
         let mode = path.metadata().context(path.display())?.permissions().mode();
-        ensure(mode & 0o007 == 0, || format!("everybody may read {}: {mode:o}", path.display()))?;
+        ensure(mode & 0o007 == 0, || format!("{} is world-readable: {mode:o}", path.display()))?;
     }
     Ok(())
 }
@@ -192,7 +193,9 @@ impl Client {
             let output = run_unchecked(&mut self.command(setup, dir, method, secret), CLIENT_DEADLINE)?;
             let words = if self.name == "kafka-python" { "Unable to bootstrap" } else { words };
             let is_reported = !output.status.success() && output.stderr.contains(words);
-            ensure(is_reported, || format!("what is wrong by {method}: {}; {}", output.status, output.stderr))
+            ensure(is_reported, || {
+                format!("bad {method} credentials were not reported as expected: {}; {}", output.status, output.stderr)
+            })
         };
         let panicked = |_| TestError::Failed("a client's thread panicked".to_owned());
         std::thread::scope(|scope| {
@@ -216,7 +219,7 @@ impl SecureNodeSetup {
         let (token, forged_token) =
             (create_key_and_token(&dir.join("keys.json"))?, create_key_and_token(&forged_cert_dir.join("keys.json"))?);
         // The forged client trusts the node's CA, but the node does not trust its certificate.
-        std::fs::copy(dir.join("ca.pem"), forged_cert_dir.join("ca.pem")).context("copying the authority")?;
+        std::fs::copy(dir.join("ca.pem"), forged_cert_dir.join("ca.pem")).context("copying the CA certificate")?;
         let [tls_address, mtls_address, sasl_address] = [const { String::new() }; 3];
         Ok(SecureNodeSetup { dir, forged_cert_dir, forged_token, tls_address, mtls_address, sasl_address, token })
     }
@@ -224,7 +227,7 @@ impl SecureNodeSetup {
 
 /// Generates an identity provider's key, writes the public key to `path`, and returns a token for alice.
 pub(super) fn create_key_and_token(path: &Path) -> Result<String, TestError> {
-    let failed = |_| TestError::Failed("a key for tokens cannot be made".to_owned());
+    let failed = |_| TestError::Failed("failed to create a token signing key".to_owned());
     let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
     let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).map_err(failed)?;
     let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random);
@@ -355,7 +358,7 @@ fn acls(context: &ScenarioContext<'_>, setup: &SecureNodeSetup, config: &str) ->
     ensure(listed.contains(expected_acl), || listed.clone())?;
     run_tool(&[&["--remove", "--force"][..], &right].concat())?;
     let listed = run_tool(&["--list", "--topic", "logins"])?;
-    ensure(!listed.contains(expected_acl), || format!("the right is still there: {listed}"))
+    ensure(!listed.contains(expected_acl), || format!("the ACL is still there: {listed}"))
 }
 
 /// Tests `kafka-delegation-tokens`, and authenticates with the token that it creates.
@@ -409,11 +412,13 @@ fn check_token_command(setup: &SecureNodeSetup, config: &str) -> Result<(), Test
     std::fs::write(&path, text).context(path.display())?;
     let by_token = path.display().to_string();
     let topics = run_tool(&["topic", "list"], &by_token)?;
-    ensure(topics.stdout_text().contains("logins"), || format!("with a token of our own: {}", topics.stderr))?;
+    ensure(topics.stdout_text().contains("logins"), || {
+        format!("with a token from `thalweg token`: {}", topics.stderr)
+    })?;
     for words in [&["token", "renew", id, "--for", "2h"][..], &["token", "list"], &["token", "expire", id]] {
         let output = run_tool(words, config)?;
         ensure(output.stdout_text().contains(id), || format!("{words:?}: {}{}", output.stdout_text(), output.stderr))?;
     }
     let output = run_tool(&["topic", "list", "--timeout", "5"], &by_token)?;
-    ensure(!output.status.success(), || format!("the token still logs in: {}", output.stdout_text()))
+    ensure(!output.status.success(), || format!("the token still authenticates: {}", output.stdout_text()))
 }

@@ -35,16 +35,16 @@ pub(super) fn kcat_round_trips_large_text(context: &ScenarioContext<'_>) -> Resu
         "enable.idempotence=true",
         "-l",
     ]);
-    run(produce.arg(&sent), DEADLINE).context("kcat produces")?;
+    run(produce.arg(&sent), DEADLINE).context("producing with kcat")?;
     let produced = now();
     // kcat's output does not fit in memory, so a shell redirects it to the file.
     let mut consume = Command::new("sh");
     consume.args(["-c", "exec \"$0\" \"$@\" >\"$BACK\""]).env("BACK", &back).arg(&kcat);
     consume.args(["-C", "-b", &node.address, "-t", "text", "-p", "0", "-o", "beginning", "-e", "-q"]);
-    run(&mut consume, DEADLINE).context("kcat consumes")?;
+    run(&mut consume, DEADLINE).context("consuming with kcat")?;
     let consumed = now();
     let (expected, got) = (sha256(&sent)?, sha256(&back)?);
-    ensure(expected == got, || format!("{mib} MiB came back as {got}, sent was {expected}"))?;
+    ensure(expected == got, || format!("{mib} MiB came back with sha256 {got}, expected {expected}"))?;
     let rate = |from: Instant, to: Instant| mib as f64 / (to - from).as_secs_f64();
     let (produced_rate, consumed_rate) = (rate(started, produced), rate(produced, consumed));
     context.report_measurement(&format!(

@@ -32,7 +32,7 @@ pub(super) fn fetches_from_same_rack_replica(context: &ScenarioContext<'_>) -> R
     std::fs::write(&lines, "a ride\n".repeat(RECORDS)).context(lines.display())?;
     cli.run_with_stdin(&["produce", "rides"], &lines)?;
     let compared = cli.stdout(&["topic", "verify", "rides"])?;
-    ensure(compared.matches("has what the leader has").count() == 2, || format!("replicas differ: {compared}"))?;
+    ensure(compared.matches("matches the leader").count() == 2, || format!("replicas differ: {compared}"))?;
     let sent = || -> Result<Vec<f64>, TestError> {
         watched
             .iter()
@@ -45,7 +45,7 @@ pub(super) fn fetches_from_same_rack_replica(context: &ScenarioContext<'_>) -> R
         command.args(["-b", &cli.address, "-t", "rides", "-C", "-e", "-q", "-o", "beginning"]);
         command.args(["-X", &format!("client.rack=rack{at}")]);
         let read = run(&mut command, CLIENT_DEADLINE)?.stdout_text().lines().count();
-        ensure(read == RECORDS, || format!("{read} of {RECORDS} records came"))?;
+        ensure(read == RECORDS, || format!("received {read} of {RECORDS} records"))?;
         let grew: Vec<bool> = sent()?.iter().zip(&before).map(|(now, before)| now > before).collect();
         let expected: Vec<bool> = (0..NODES).map(|other| other == at).collect();
         ensure(grew == expected, || format!("a consumer in rack{at} was served by {grew:?}"))?;
@@ -70,8 +70,8 @@ fn check_lag_reported_once(cli: &Cli, lines: &Path, watched: &[String]) -> Resul
         [("kafka_consumergroup_lag{", 6 * LAG_PER_PARTITION), ("kafka_consumergroup_lag_sum{", 6 * LAG_PER_PARTITION)]
     {
         let reported = sum_samples(&text, &[name, "topic=\"spread\""]);
-        ensure(reported == expected as f64, || format!("{name}..}} is {reported} and not {expected}"))?;
+        ensure(reported == expected as f64, || format!("{name}..}} is {reported}, expected {expected}"))?;
     }
     let partitions = sum_samples(&text, &["kafka_topic_partitions{", "spread"]);
-    ensure(partitions == 6.0, || format!("{partitions} partitions are told of"))
+    ensure(partitions == 6.0, || format!("the metrics report {partitions} partitions, expected 6"))
 }

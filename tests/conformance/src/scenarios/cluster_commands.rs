@@ -33,7 +33,7 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
 
     stop(third)?;
     check_offline_node_reported(cli).context("without node 3")?;
-    check_cancel_reassignment(&all[..2]).context("a move to node 3")?;
+    check_cancel_reassignment(&all[..2]).context("reassigning to node 3")?;
     stop(second)?;
     let third = plans[2].launch(context)?;
     plans[2].await_ready(&third)?;
@@ -57,7 +57,7 @@ fn format_nodes(context: &ScenarioContext<'_>) -> Result<Vec<Plan>, TestError> {
 
 fn stop(node: ChildProcess) -> Result<(), TestError> {
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("SIGTERM ended a node with {status}"))
+    ensure(status.success(), || format!("a node exited with {status} after SIGTERM"))
 }
 
 /// Creates a topic with records in all partitions, and returns their lines, sorted.
@@ -80,14 +80,17 @@ fn check_topic_contents(cli: &Cli, topic: &str, lines: &[String]) -> Result<(), 
     let read = cli.stdout(&["consume", topic, "--from", "earliest", "--count", &RECORDS.to_string(), "--print-key"])?;
     let mut read: Vec<&str> = read.lines().collect();
     read.sort_unstable();
-    ensure(read == lines, || format!("{topic} has other records: {read:?}"))
+    ensure(read == lines, || format!("{topic} has unexpected records: {read:?}"))
 }
 
 /// Runs `move`, `drain` and `balance`, and waits for each to complete.
 fn check_replica_moves(all: &[Cli]) -> Result<(), TestError> {
     let cli = &all[0];
-    ensure_contains(&cli.stdout(&["cluster", "move", "rides", "-p", "0", "--to", "3,2"])?, &["WILL BE", "copies"])?;
-    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["nothing is being moved"])?;
+    ensure_contains(
+        &cli.stdout(&["cluster", "move", "rides", "-p", "0", "--to", "3,2"])?,
+        &["TARGET REPLICAS", "copies"],
+    )?;
+    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["no reassignments in progress"])?;
     await_replicas(all, "rides", |replicas| replicas == [[1, 2]; 3])?;
     cli.stdout(&["cluster", "move", "rides", "-p", "0", "--to", "3,2", "--execute"])?;
     await_replicas(all, "rides", |replicas| replicas == [[3, 2], [1, 2], [1, 2]])?;
@@ -104,23 +107,25 @@ fn check_replica_moves(all: &[Cli]) -> Result<(), TestError> {
             |replicas: &[Vec<i64>]| (0..).zip(replicas).any(|(at, now)| *partition == at && *now == ids(&one["to"]));
         await_replicas(all, topic, is_moved)?;
     }
-    ensure_contains(&cli.stdout(&["cluster", "balance"])?, &["nothing has to move"])
+    ensure_contains(&cli.stdout(&["cluster", "balance"])?, &["no reassignments are needed"])
 }
 
 fn check_offline_node_reported(cli: &Cli) -> Result<(), TestError> {
-    let reason = "lacks a replica in sync: broker 3 does not serve";
+    let reason = "is under-replicated: broker 3 is offline";
     let report =
         await_json(cli, &["cluster", "describe"], |report| under_replicated_reason(report, "pair-0") == Some(reason))?;
     let node = &report["nodes"][2];
     let seen = json!([node["id"], node["roles"], node["rack"], node["fenced"]]);
-    ensure(seen == json!([3, ["broker", "controller"], "rack3", true]), || format!("node 3 in {report}"))?;
+    ensure(seen == json!([3, ["broker", "controller"], "rack3", true]), || {
+        format!("unexpected state of node 3 in {report}")
+    })?;
     ensure(under_replicated_reason(&report, "stuck-0").is_none(), || {
-        format!("a partition that lacks nothing is in {report}")
+        format!("a fully replicated partition is listed in {report}")
     })?;
     let text = cli.stdout(&["cluster", "describe"])?;
     ensure_contains(&text, &["broker,controller", "rack3", "METADATA LAG", "active controller", "fenced", "pair-0"])?;
     let health = run_unchecked(&mut cli.command(&["cluster", "health"]), CLIENT_DEADLINE)?;
-    ensure(health.status.code() == Some(1), || format!("health ends with {}", health.status))?;
+    ensure(health.status.code() == Some(1), || format!("`cluster health` exited with {}", health.status))?;
     ensure_contains(&health.stdout_text(), &["broker 3", "pair-0"])
 }
 
@@ -129,10 +134,12 @@ fn check_cancel_reassignment(running: &[Cli]) -> Result<(), TestError> {
     let cli = &running[0];
     cli.stdout(&["cluster", "move", "stuck", "--to", "1,3", "--execute"])?;
     let report = await_json(cli, &["cluster", "moves"], |report| report["topic"] == "stuck")?;
-    ensure(ids(&report["adding"]) == [3] && ids(&report["removing"]) == [2], || format!("the move is {report}"))?;
-    ensure_contains(&cli.stdout(&["cluster", "moves", "--cancel"])?, &["1 moves are cancelled"])?;
+    ensure(ids(&report["adding"]) == [3] && ids(&report["removing"]) == [2], || {
+        format!("unexpected reassignment: {report}")
+    })?;
+    ensure_contains(&cli.stdout(&["cluster", "moves", "--cancel"])?, &["canceled 1 reassignments"])?;
     await_replicas(running, "stuck", |replicas| replicas == [[1, 2]])?;
-    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["nothing is being moved"])
+    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["no reassignments in progress"])
 }
 
 /// Node 2 was the last ISR member and node 3 has restarted. Node 3 must become leader only through an explicit unclean
@@ -144,7 +151,7 @@ fn check_unclean_election(cli: &Cli, lines: &[String]) -> Result<(), TestError> 
     let can_be_elected = |report: &Value| has_reason(report, "has no leader") && report["nodes"][2]["fenced"] == false;
     await_json(cli, &["cluster", "describe"], can_be_elected)?;
     cli.stdout(&["cluster", "elect", "--topic", "pair", "--unclean"])?;
-    await_json(cli, &["cluster", "describe"], |report| has_reason(report, "lacks a replica in sync: broker 2"))?;
+    await_json(cli, &["cluster", "describe"], |report| has_reason(report, "is under-replicated: broker 2"))?;
     check_topic_contents(cli, "pair", lines)
 }
 

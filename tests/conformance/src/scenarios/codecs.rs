@@ -79,7 +79,13 @@ fn first_difference(got: &[u8], expected: &[u8]) -> String {
         let excerpt = &bytes[at.saturating_sub(30)..bytes.len().min(at + 50)];
         String::from_utf8_lossy(excerpt).into_owned()
     };
-    format!("{} bytes for {}; at {at}: {:?} for {:?}", got.len(), expected.len(), around(got), around(expected))
+    format!(
+        "got {} bytes, expected {}; at byte {at}: got {:?}, expected {:?}",
+        got.len(),
+        expected.len(),
+        around(got),
+        around(expected)
+    )
 }
 
 /// Round-trips keys, null keys, tombstones, headers with null values and explicit timestamps over several partitions.

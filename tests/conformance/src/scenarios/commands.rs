@@ -109,19 +109,19 @@ fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<
         lines
     };
     let got = cli.stdout(&["consume", "rides", "--from", "earliest", "--count", "2000", "--print-key"])?;
-    ensure(sorted(&got) == sorted(&expected.join("\n")), || format!("other lines came back: {got}"))?;
+    ensure(sorted(&got) == sorted(&expected.join("\n")), || format!("consumed unexpected lines: {got}"))?;
 
     cli.stdout(&["config", "set", "--topic", "rides", "retention.ms=123456"])?;
     ensure_contains(&cli.stdout(&["config", "get", "--topic", "rides"])?, &["retention.ms", "123456"])?;
     ensure_contains(&cli.stdout(&["cluster", "describe"])?, &[&node.address])?;
     ensure_contains(&cli.stdout(&["cluster", "health"])?, &["healthy", "1 brokers"])?;
-    ensure_contains(&cli.stdout(&["cluster", "balance"])?, &["nothing has to move"])?;
-    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["nothing is being moved"])?;
+    ensure_contains(&cli.stdout(&["cluster", "balance"])?, &["no reassignments are needed"])?;
+    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["no reassignments in progress"])?;
     ensure_contains(&cli.stdout(&["cluster", "elect", "--topic", "rides"])?, &["has the leader"])?;
     cli.expect_failure(&["cluster", "drain", "1"])?;
     let demo =
         cli.stdout(&["demo", "--once", "--records", "50000", "--topic", "demo", "--bootstrap", &node.address])?;
-    ensure(parse_verified_count(&demo) == 50_000, || format!("the demo's 50,000 records: {demo}"))?;
+    ensure(parse_verified_count(&demo) == 50_000, || format!("expected the demo to verify 50,000 records: {demo}"))?;
     cli.stdout(&["topic", "delete", "rides"])?;
     cli.expect_failure(&["topic", "describe", "rides"])?;
     record_commands::check_record_commands(context, &cli)?;
@@ -138,7 +138,7 @@ pub(super) fn demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let output = run(&mut command, DEMO_DEADLINE)?.stdout_text();
     let count = parse_verified_count(&output);
     context.report_measurement(&output.lines().rev().take(3).collect::<Vec<_>>().join("; "));
-    ensure(count >= 1_000_000, || format!("no `verified N records` of a million in: {output}"))
+    ensure(count >= 1_000_000, || format!("expected `verified N records` with at least a million in: {output}"))
 }
 
 /// `thalweg demo` kills a node under load and loses no records. Its output fits on one screen.
@@ -148,15 +148,15 @@ pub(super) fn multi_node_demo(context: &ScenarioContext<'_>) -> Result<(), TestE
     command.args(["demo", "--once"]).current_dir(&context.dir).env("TMPDIR", &context.dir);
     let output = run(&mut command, DEMO_DEADLINE)?.stdout_text();
     context.report_measurement(output.lines().last().unwrap_or_default());
-    ensure(parse_verified_count(&output) == 1_000_000, || format!("no million of verified records in: {output}"))?;
+    ensure(parse_verified_count(&output) == 1_000_000, || format!("expected a million verified records in: {output}"))?;
     ensure_contains(
         &output,
-        &["3 nodes serve", "one ride   ", "was killed after", "nothing is lost", "a second consumer joined"],
+        &["3 nodes are running", "sample     ", "was killed after", "none lost", "a second consumer joined"],
     )?;
-    ensure(output.lines().count() <= SCREEN_LINES, || format!("more than a screen: {output}"))?;
+    ensure(output.lines().count() <= SCREEN_LINES, || format!("the output does not fit on one screen: {output}"))?;
     let left = std::fs::read_dir(&context.dir).context(context.dir.display())?;
     let left: Vec<_> = left.flatten().filter(|entry| entry.path().is_dir()).collect();
-    ensure(left.is_empty(), || format!("folders of the demo are left: {left:?}"))
+    ensure(left.is_empty(), || format!("the demo left directories behind: {left:?}"))
 }
 
 /// `thalweg demo --surge --once` and its SQL variant compute prices on their own node and verify them.
@@ -167,7 +167,7 @@ pub(super) fn surge_pricing_demo(context: &ScenarioContext<'_>) -> Result<(), Te
         command.args(["demo", form, "--once"]).current_dir(&context.dir).env("TMPDIR", &context.dir);
         let output = run(&mut command, DEMO_DEADLINE)?.stdout_text();
         context.report_measurement(output.lines().last().unwrap_or_default());
-        ensure_contains(&output, &[word, "free drivers", "each counted once"])?;
+        ensure_contains(&output, &[word, "free drivers", "each counted exactly once"])?;
     }
     Ok(())
 }
@@ -184,14 +184,14 @@ pub(super) fn demo_exits_on_ctrl_c(context: &ScenarioContext<'_>) -> Result<(), 
     let until = now() + CLIENT_DEADLINE;
     while streams() != Some(true) {
         ensure(now() < until && !demo.has_exited(), || {
-            format!("the demo makes no topic; it said: {}", demo.output_text())
+            format!("the demo did not create a topic; output: {}", demo.output_text())
         })?;
         std::thread::yield_now();
     }
     let status = demo.terminate_with(Signal::INT, CLIENT_DEADLINE)?;
-    ensure(status.code() == Some(1), || format!("the demo's end by a signal: {status}"))?;
+    ensure(status.code() == Some(1), || format!("the demo exited with {status} after SIGINT"))?;
     let left = std::fs::read_dir(&dir).context(dir.display())?.count();
-    ensure(left == 0, || format!("{left} folders are left in {}", dir.display()))
+    ensure(left == 0, || format!("{left} directories are left in {}", dir.display()))
 }
 
 /// `consume --follow | head -1` exits even though no second record ever arrives.
@@ -203,21 +203,22 @@ pub(super) fn consume_follow_exits_on_closed_pipe(context: &ScenarioContext<'_>)
     std::fs::write(&line, "only\n").context(line.display())?;
     cli.run_with_stdin(&["produce", "rides"], &line)?;
     let mut follower = cli.command(&["consume", "rides", "--follow"]);
-    let mut follower = follower.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("a follower")?;
+    let mut follower =
+        follower.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("starting `consume --follow`")?;
     let mut first = String::new();
     if let Some(stdout) = follower.stdout.take() {
-        BufReader::new(stdout).read_line(&mut first).context("its first line")?;
+        BufReader::new(stdout).read_line(&mut first).context("reading the first line")?;
     }
-    ensure(first == "only\n", || format!("its first line is {first:?}"))?;
+    ensure(first == "only\n", || format!("the first line is {first:?}"))?;
     let until = now() + CLIENT_DEADLINE;
     loop {
-        if let Some(status) = follower.try_wait().context("its end")? {
-            ensure(status.success(), || format!("its end: {status}"))?;
+        if let Some(status) = follower.try_wait().context("waiting for the consumer to exit")? {
+            ensure(status.success(), || format!("the consumer exited with {status}"))?;
             return node.stop();
         }
         if now() >= until {
             drop(follower.kill());
-            return fail("it follows on for nobody");
+            return fail("the consumer kept running after its stdout was closed");
         }
         std::thread::yield_now();
     }
@@ -233,7 +234,7 @@ pub(super) fn signals_cause_clean_shutdown(context: &ScenarioContext<'_>) -> Res
         let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
         node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(()))?;
         let status = node.terminate_with(signal, CLIENT_DEADLINE)?;
-        ensure(status.success(), || format!("the end by {signal:?}: {status}"))?;
+        ensure(status.success(), || format!("the node exited with {status} after {signal:?}"))?;
         let marker = data.join(".kafka_cleanshutdown");
         ensure(marker.exists(), || format!("after {signal:?} there is no {}", marker.display()))?;
     }

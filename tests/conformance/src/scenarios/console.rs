@@ -67,7 +67,7 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
     with_users.kill()?;
     provider.kill()?;
     let status = other.terminate(CLIENT_DEADLINE)?;
-    if status.success() { Ok(()) } else { fail(format!("the end of the console: {status}")) }
+    if status.success() { Ok(()) } else { fail(format!("the console exited with {status}")) }
 }
 
 /// Starts three nodes with a topic replicated to all of them. The first node serves a console.
@@ -92,7 +92,7 @@ fn start_identity_provider(context: &ScenarioContext<'_>, binary: &Path) -> Resu
     let certs_dir = context.path("papers");
     let mut init = Command::new(binary);
     run(init.args(["security", "init", "--host", "localhost", "--dir"]).arg(&certs_dir), CLIENT_DEADLINE)?;
-    std::fs::write(certs_dir.join("secret"), "a secret\n").context("the secret of the console")?;
+    std::fs::write(certs_dir.join("secret"), "a secret\n").context("writing the console's secret")?;
     let port = context.port().to_string();
     let mut command = Command::new("node");
     command.arg(external_tools::browser_script("provider.mjs")?).arg(&certs_dir).arg(&port);

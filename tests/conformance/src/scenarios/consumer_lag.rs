@@ -97,7 +97,7 @@ const LAG_CASES: &[(&str, &[&str], u64)] = &[
 
 pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka subtracts offsets".to_owned()));
+        return Err(TestError::Skipped("Apache Kafka computes lag by subtracting offsets".to_owned()));
     }
     external_tools::debian_binary("chromium", "--version")?;
     let (exe, script) = (binary(context)?, external_tools::browser_script("lags.mjs")?);
@@ -147,12 +147,14 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
         let reported = [described(group)?.to_string(), super::metrics::sum_samples(&text, &[&series]).to_string()];
         let page = format!("{group} {left}");
         ensure(reported == [left.to_string(), left.to_string()] && pages.lines().any(|line| line == page), || {
-            format!("{group} can read {left}; the command and the metrics say {reported:?}, and the pages:\n{pages}")
+            format!(
+                "{group} has {left} readable records, but the CLI and the metrics report {reported:?}, and the console reports:\n{pages}"
+            )
         })?;
     }
     drop(java);
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))
+    ensure(status.success(), || format!("the node exited with {status}"))
 }
 
 /// Expands repetitions such as `30*WORD` in a command.
@@ -190,8 +192,10 @@ fn heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), TestError> {
         [null.as_slice(); 4].concat(),
     ];
     let mut stream = wire::connect(address)?;
-    stream.write_all(&wire::frame(88, 0, 5, &body.concat())).context("a heartbeat")?;
+    stream.write_all(&wire::frame(88, 0, 5, &body.concat())).context("sending a heartbeat")?;
     let response = wire::read_frame(&mut stream)?;
     // The error code follows the correlation ID, tagged fields and throttle time.
-    ensure(response.get(9..11) == Some(&[0, 0]), || format!("a streams group answers {response:?}"))
+    ensure(response.get(9..11) == Some(&[0, 0]), || {
+        format!("unexpected streams group heartbeat response: {response:?}")
+    })
 }

@@ -42,7 +42,7 @@ pub(super) fn kill_9_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     let output = end_load(context, &node)?;
     let slowest = back.iter().max().copied().unwrap_or(Duration::ZERO);
     context.report_measurement(&format!(
-        "{} kills, {}, slowest return {} ms",
+        "{} kills, {}, slowest restart {} ms",
         back.len(),
         output.trim(),
         slowest.as_millis()
@@ -75,9 +75,9 @@ pub(super) fn sigterm_under_load(context: &ScenarioContext<'_>) -> Result<(), Te
     node.stop()?;
     context.report_measurement(&format!("stopped in {} ms", (now() - signaled_at).as_millis()));
     let marker = plan.data.join(".kafka_cleanshutdown");
-    ensure(marker.exists(), || format!("a clean stop leaves no {}", marker.display()))?;
+    ensure(marker.exists(), || format!("a clean shutdown did not write {}", marker.display()))?;
     let node = plan.start(context)?;
-    ensure(!marker.exists(), || "the marker of a clean stop is still there while the node runs (R20)".to_owned())?;
+    ensure(!marker.exists(), || "the clean shutdown marker still exists while the node is running (R20)".to_owned())?;
     context.java(|java| {
         java.peer(&["load-await", "200", "240"])?;
         let stopped = java.peer(&["load-stop"])?;

@@ -81,7 +81,7 @@ pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     node.stop()?;
     seen.check_log_dirs(&plan)?;
     let dirs: BTreeSet<&PathBuf> = seen.log_dirs.values().collect();
-    ensure(dirs.len() == 2, || format!("both log dirs were to be used: {:?}", seen.log_dirs))
+    ensure(dirs.len() == 2, || format!("expected both log dirs to be used: {:?}", seen.log_dirs))
 }
 
 /// The query results and partition locations before the last takeover.
@@ -100,7 +100,7 @@ impl PreMigrationState {
             results = query_state(java)?;
         }
         let mismatch = self.query_results.iter().zip(&results).find(|(before, after)| before != after);
-        ensure(results == self.query_results, || format!("{when}: before and after, {mismatch:?}"))
+        ensure(results == self.query_results, || format!("{when}: the state before and after differs: {mismatch:?}"))
     }
 
     /// Checks that each partition is in exactly one log directory and has not moved.
@@ -114,7 +114,7 @@ impl PreMigrationState {
         }
         for (partition, dir) in &self.log_dirs {
             ensure(log_dirs.get(partition) == Some(dir), || {
-                format!("{partition} was in {}, and is in {:?}", dir.display(), log_dirs.get(partition))
+                format!("{partition} moved from {} to {:?}", dir.display(), log_dirs.get(partition))
             })?;
         }
         self.log_dirs = log_dirs;

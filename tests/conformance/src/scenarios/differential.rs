@@ -1,7 +1,7 @@
 //! Runs the steps of `crates/broker/server/tests/differential` against a broker process. When the target is Kafka, its
 //! responses must match the checked-in transcript. Setting `THALWEG_DIFFERENTIAL_RECORD` regenerates the transcript.
 
-use conformance::error::TestError;
+use conformance::error::{TestError, ensure};
 use conformance::harness::{ScenarioContext, workspace_root};
 use conformance::node::{BrokerKind, Node};
 use conformance::process::run;
@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The name of the test that runs the steps.
-const TEST: &str = "every_api_and_version_answers_as_kafka_does";
+const TEST: &str = "every_api_and_version_responds_as_kafka_does";
 /// The timeout. Kafka never responds to some requests, and the test may need to be compiled.
 const DEADLINE: Duration = Duration::from_secs(900);
 
@@ -21,7 +21,10 @@ pub(super) fn all_apis_match_transcript(context: &ScenarioContext<'_>) -> Result
         BrokerKind::Kafka => "THALWEG_DIFFERENTIAL_KAFKA",
         BrokerKind::Thalweg => "THALWEG_DIFFERENTIAL_TARGET",
     };
-    run(test().env_remove("THALWEG_DIFFERENTIAL_RECORD").env(variable, &node.address), DEADLINE)?;
+    let output =
+        run(test().env_remove("THALWEG_DIFFERENTIAL_RECORD").env(variable, &node.address), DEADLINE)?.stdout_text();
+    // A filter that matches no test also exits successfully.
+    ensure(output.contains(" 1 passed"), || format!("{TEST} did not run: {output}"))?;
     node.stop()
 }
 

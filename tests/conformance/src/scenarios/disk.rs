@@ -99,7 +99,9 @@ pub(super) fn ensure_no_dump_errors(description: &str, dumped: &str) -> Result<(
     });
     match complaint {
         None => Ok(()),
-        Some(line) => fail(format!("{description}: DumpLogSegments says: {line}\n    at the end: {}", tail(dumped))),
+        Some(line) => {
+            fail(format!("{description}: DumpLogSegments reports: {line}\n    end of output: {}", tail(dumped)))
+        }
     }
 }
 
@@ -118,14 +120,14 @@ fn check_bit_flip_detected(context: &ScenarioContext<'_>, log: &Path) -> Result<
     std::fs::write(&copy, bytes).context(copy.display())?;
     let args = ["--deep-iteration", "--files", &copy.display().to_string()];
     let output = context.java(|java| java.run_tool_unchecked("DumpLogSegments", None, &args))?;
-    let noticed = output.code != 0 || ensure_no_dump_errors("a segment with a turned bit", &output.stdout).is_err();
-    ensure(noticed, || "a segment with a turned bit was taken for sound".to_owned())
+    let noticed = output.code != 0 || ensure_no_dump_errors("a segment with a flipped bit", &output.stdout).is_err();
+    ensure(noticed, || "a segment with a flipped bit was accepted as valid".to_owned())
 }
 
 /// Runs DumpLogSegments on every kind of file of the `rich-` topics.
 pub(super) fn dump_topic_files(context: &ScenarioContext<'_>, data: &Path) -> Result<(), TestError> {
     let logs = files(data, "rich-", ".log")?;
-    ensure(logs.len() > 5 * 2, || format!("{} segments: none has rolled", logs.len()))?;
+    ensure(logs.len() > 5 * 2, || format!("only {} segments: none has rolled", logs.len()))?;
     let dumped =
         context.java(|java| java.run_tool("DumpLogSegments", &["--deep-iteration", "--files", &join_paths(&logs)]))?;
     ensure_no_dump_errors("segments", &dumped)?;
@@ -143,7 +145,7 @@ pub(super) fn dump_topic_files(context: &ScenarioContext<'_>, data: &Path) -> Re
         ensure_no_dump_errors(suffix, &dumped)?;
     }
     let snapshots = files(data, "rich-", ".snapshot")?;
-    ensure(!snapshots.is_empty(), || "no producer snapshot after a clean stop".to_owned())?;
+    ensure(!snapshots.is_empty(), || "no producer snapshot after a clean shutdown".to_owned())?;
     let dumped = context.java(|java| java.run_tool("DumpLogSegments", &["--files", &join_paths(&snapshots)]))?;
     ensure_no_dump_errors("producer snapshots", &dumped)?;
     ensure(dumped.contains("producerId: "), || format!("no producer in the snapshots: {}", tail(&dumped)))
@@ -201,7 +203,7 @@ pub(super) fn storage_dump_reads_kafka(context: &ScenarioContext<'_>) -> Result<
             let differ = ours.iter().zip(&theirs).position(|(a, b)| a != b).unwrap_or(ours.len().min(theirs.len()));
             let output = || {
                 format!(
-                    "{}: entry {differ}: {:?}, Kafka says {:?}",
+                    "{}: entry {differ}: {:?}, but Kafka reports {:?}",
                     path.display(),
                     ours.get(differ),
                     theirs.get(differ)
@@ -275,7 +277,7 @@ fn check_verify_detects_corruption(binary: &Path, data: &Path) -> Result<(), Tes
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&log, bytes).context(log.display())?;
-    ensure(verify().is_err(), || "a segment with a turned bit was verified".to_owned())
+    ensure(verify().is_err(), || "a segment with a flipped bit passed verification".to_owned())
 }
 
 #[cfg(test)]

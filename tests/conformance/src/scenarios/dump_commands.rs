@@ -25,10 +25,10 @@ fn check_topic_dump(lines: &[Value]) -> Result<(), TestError> {
     let fields = |record: &Value| json!([record["offset"], record["key"], record["value"]]);
     let records: Value = entries_of_kind(lines, "record").map(fields).collect();
     let expected = json!([[0, "a", "first"], [1, "b", "second"], [2, "c", "third"]]);
-    ensure(records == expected, || format!("the records are {records}"))?;
+    ensure(records == expected, || format!("unexpected records: {records}"))?;
     let valid = entries_of_kind(lines, "batch").filter(|batch| batch["crc_valid"] == true);
     let counted: i64 = valid.filter_map(|batch| batch["records"].as_i64()).sum();
-    ensure(counted == 3, || format!("sound batches have {counted} records: {lines:?}"))
+    ensure(counted == 3, || format!("the valid batches have {counted} records, expected 3: {lines:?}"))
 }
 
 fn check_offsets_dump(lines: &[Value]) -> Result<(), TestError> {

@@ -23,7 +23,7 @@ fn count_group_commits(address: &str, metrics: &str, topic: &str) -> Result<f64,
     for _ in 0..REQUESTS {
         let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"v"))]).bytes();
         let (code, _) = produce(&mut stream, topic, -1, &batch)?;
-        ensure(code == 0, || format!("a record for {topic} was refused with {code}"))?;
+        ensure(code == 0, || format!("a record for {topic} was rejected with error {code}"))?;
     }
     Ok(so_far()? - before)
 }
@@ -35,7 +35,7 @@ fn check_fsync_behavior(address: &str, metrics: &str, topics: &[(&str, bool)]) -
         let each = rounds >= f64::from(REQUESTS);
         let few = rounds < f64::from(REQUESTS / 2);
         ensure(if *waits { each } else { few }, || {
-            format!("{REQUESTS} requests to {topic} took {rounds} rounds, and waiting for the disk is {waits}")
+            format!("{REQUESTS} requests to {topic} took {rounds} group commits; expected to wait for fsync: {waits}")
         })?;
     }
     Ok(())
@@ -58,7 +58,7 @@ fn alter(java: &mut Java, at: &str, topic: &str, words: &[&str]) -> Result<(), T
 
 pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Kafka has no durability".to_owned()));
+        return Err(TestError::Skipped("Kafka has no `durability` config".to_owned()));
     }
     let free = reserve_address(context)?;
     let plan = context.plan()?.with("thalweg.metrics.listen", &free);
@@ -78,12 +78,14 @@ pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), Te
             ["--entity-type", "topics", "--entity-name", "plain", "--alter", "--add-config", "durability=never"];
         expect_tool_failure(java, &at, "ConfigCommand", &invalid, &["InvalidConfigurationException", "durability"])
     })?;
-    check_fsync_behavior(&at, &free, &[("plain", true), ("kept", true), ("cached", false)]).context("as created")?;
+    check_fsync_behavior(&at, &free, &[("plain", true), ("kept", true), ("cached", false)])
+        .context("after creating the topics")?;
     context.java(|java| {
         alter(java, &at, "plain", &["--add-config", "durability=pagecache"])?;
         alter(java, &at, "cached", &["--delete-config", "durability"])
     })?;
-    check_fsync_behavior(&at, &free, &[("plain", false), ("kept", true), ("cached", true)]).context("as altered")?;
+    check_fsync_behavior(&at, &free, &[("plain", false), ("kept", true), ("cached", true)])
+        .context("after altering the configs")?;
     context.java(|java| alter(java, &at, "plain", &["--delete-config", "durability"]))?;
     node.stop()?;
     let node = plan.with("log.durability", "pagecache").start(context)?;
@@ -97,6 +99,6 @@ pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), Te
         ensure_contains(&run_admin_tool(java, &at, "ConfigCommand", &broker)?, &["log.durability=pagecache"])
     })?;
     check_fsync_behavior(&at, &free, &[("plain", false), ("kept", true), ("cached", false)])
-        .context("as the node's default")?;
+        .context("with the node's default")?;
     node.stop()
 }

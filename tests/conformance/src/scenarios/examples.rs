@@ -28,12 +28,12 @@ const UNAUTHENTICATED_ERROR: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
 /// Examples that need a different cluster, with the error expected from this single-node cluster without
 /// authentication.
 const EXPECTED_FAILURES: [(&str, &str); 12] = [
-    ("thalweg cluster drain 3", "there is no broker 3"),
-    ("thalweg cluster drain 3 --execute", "there is no broker 3"),
-    ("thalweg topic undelete rides", "there is a topic rides"),
+    ("thalweg cluster drain 3", "broker 3 does not exist"),
+    ("thalweg cluster drain 3 --execute", "broker 3 does not exist"),
+    ("thalweg topic undelete rides", "topic rides already exists"),
     ("thalweg cluster unregister 3", "BROKER_ID_NOT_REGISTERED"),
-    ("thalweg cluster add-controller 4", "node 4 does not copy the metadata"),
-    ("thalweg cluster remove-controller 4", "there is no voter 4"),
+    ("thalweg cluster add-controller 4", "node 4 is not replicating the metadata log"),
+    ("thalweg cluster remove-controller 4", "node 4 is not a voter"),
     ("thalweg token create", UNAUTHENTICATED_ERROR),
     ("thalweg token create --renewer bob --lifetime 7d > job.properties", UNAUTHENTICATED_ERROR),
     ("thalweg token list", UNAUTHENTICATED_ERROR),
@@ -82,12 +82,12 @@ impl Shell {
 /// start a server.
 pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("examples are about Thalweg's own program".to_owned()));
+        return Err(TestError::Skipped("the examples only apply to Thalweg".to_owned()));
     }
     let exe = binary(context)?;
     let mut plan = context.plan()?.with("group.initial.rebalance.delay.ms", "0");
     for setting in AUTHORIZER_CONFIGS {
-        let (name, value) = setting.split_once('=').expect("a name and a value");
+        let (name, value) = setting.split_once('=').expect("the setting should be NAME=VALUE");
         plan = plan.with(name, value);
     }
     let node = plan.start(context)?;
@@ -103,7 +103,7 @@ pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), Tes
     let mut is_ready = false;
     for example in &of_clients {
         if !is_ready {
-            shell.stdout(&seed).context(format!("making ready for `{example}`"))?;
+            shell.stdout(&seed).context(format!("setting up for `{example}`"))?;
         }
         run_example(&shell, example)?;
         is_ready = preserves_test_data(example);
@@ -183,5 +183,5 @@ fn run_server_example(context: &ScenarioContext<'_>, shell: &Shell, example: &st
     let node = ChildProcess::start(&mut shell.command(&line), &context.path("example.log"))?;
     node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(())).context(example)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("`{example}` ended with {status}"))
+    ensure(status.success(), || format!("`{example}` exited with {status}"))
 }

@@ -18,24 +18,24 @@ use std::path::Path;
 type Files = BTreeMap<String, Vec<String>>;
 
 const SELF_REGISTRATION_REASON: &str =
-    "who registers tells of the features that it supports, which are fewer, and of its own host and ports";
+    "a registration lists the node's supported features, which are fewer in Thalweg, and its own host and ports";
 const SHARE_LEVEL: &str =
     "payload: {\"type\":\"FEATURE_LEVEL_RECORD\",\"version\":0,\"data\":{\"name\":\"share.version\"";
 const STREAMS_LEVEL: &str =
     "payload: {\"type\":\"FEATURE_LEVEL_RECORD\",\"version\":0,\"data\":{\"name\":\"streams.version\"";
 const PENDING_GROUPS_REASON: &str =
-    "share groups and streams groups are not served yet, so a new cluster does not begin with them";
+    "share groups and streams groups are not supported yet, so a new cluster does not enable them";
 const EPOCH_AT_FIRST_BATCH_REASON: &str =
-    "Kafka notes an epoch when it begins to lead, this node with the first batch of it";
+    "Kafka records an epoch when it becomes leader; Thalweg records it with the epoch's first batch";
 
 /// Intentional differences: a file name suffix, a line prefix (empty for the whole file), and the reason. Matching
 /// lines are ignored on both sides.
 const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
-    ("cleaner-offset-checkpoint", "", "nothing is compacted yet, so there is nothing to note about it"),
+    ("cleaner-offset-checkpoint", "", "nothing has been compacted yet, so there is nothing to checkpoint"),
     (
         "cut-0/leader-epoch-checkpoint",
         "0 ",
-        "epochs begin where the first segment does: a crash could take the log's start back to it",
+        "epochs start at the first segment, because a crash could move the log start offset back to it",
     ),
     ("the metadata's snapshot", "payload: {\"type\":\"REGISTER_BROKER_RECORD\"", SELF_REGISTRATION_REASON),
     ("the metadata's snapshot", "payload: {\"type\":\"REGISTER_CONTROLLER_RECORD\"", SELF_REGISTRATION_REASON),
@@ -83,7 +83,9 @@ pub(super) fn same_workload_writes_same_files(context: &ScenarioContext<'_>) -> 
     };
     let stale: Vec<_> =
         KNOWN_DIFFERENCES.iter().filter(|difference| !seen(difference)).map(|(file, _, _)| file).collect();
-    ensure(stale.is_empty(), || format!("these differences are no more, take them off the list: {stale:?}"))?;
+    ensure(stale.is_empty(), || {
+        format!("these known differences no longer occur; remove them from the list: {stale:?}")
+    })?;
     let differ = describe_differences(&without_known_differences(&kafkas), &without_known_differences(&ours));
     ensure(differ.is_empty(), || format!("{} files differ:\n    {}", differ.len(), differ.join("\n    ")))?;
     let lines: usize = ours.values().map(Vec::len).sum();
@@ -91,7 +93,7 @@ pub(super) fn same_workload_writes_same_files(context: &ScenarioContext<'_>) -> 
     for part in ["plain-0/00000000000000000003.log", ".timeindex", "idempotent-0/00000000000000000003.snapshot"] {
         ensure(ours.keys().any(|name| name.contains(part)), || format!("no {part}: {:?}", ours.keys()))?;
     }
-    context.report_measurement(&format!("{} files with {lines} lines alike", ours.len()));
+    context.report_measurement(&format!("{} files with {lines} lines match", ours.len()));
     Ok(())
 }
 
@@ -168,7 +170,8 @@ const RECORD_TIMESTAMP_RANGE: RangeInclusive<u64> = 1_700_000_000_000..=1_700_00
 const TIMESTAMP_LABELS: [&str; 2] = ["lastTimestamp: ", " timestamp: "];
 
 fn unix_ms() -> Result<u64, TestError> {
-    let now = std::time::UNIX_EPOCH.elapsed().map_err(|error| TestError::Failed(format!("the clock: {error}")))?;
+    let now =
+        std::time::UNIX_EPOCH.elapsed().map_err(|error| TestError::Failed(format!("reading the clock: {error}")))?;
     Ok(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -197,7 +200,7 @@ fn await_final_snapshot(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Ve
         if contains("\"name\":\"cut\"", &records) && !contains("\"name\":\"gone\"", &records) {
             return Ok(records);
         }
-        ensure(now() < until, || format!("no snapshot of the metadata with the whole workload: {records:?}"))?;
+        ensure(now() < until, || format!("no metadata snapshot covers the whole workload: {records:?}"))?;
     }
 }
 

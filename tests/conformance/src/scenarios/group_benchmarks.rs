@@ -42,7 +42,7 @@ struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
     fn take(&mut self, len: usize) -> Result<&[u8], TestError> {
-        ensure(self.0.len() >= len, || format!("{len} bytes are wanted, {} are there", self.0.len()))?;
+        ensure(self.0.len() >= len, || format!("expected {len} bytes, but only {} remain", self.0.len()))?;
         let (head, rest) = self.0.split_at(len);
         self.0 = rest;
         Ok(head)
@@ -142,14 +142,14 @@ fn accepted(_: &mut Member, mut reply: Fields<'_>) -> Result<(), TestError> {
 fn rebalance(members: &mut [Member]) -> Result<(), TestError> {
     send_for_all_members(members, join, handle_join_response)?;
     ensure(members.iter().all(|member| member.generation == members[0].generation), || {
-        "members of several generations".to_owned()
+        "the members are in different generations".to_owned()
     })?;
     send_for_all_members(members, sync, accepted)
 }
 
 /// Returns a process's CPU time in clock ticks. Linux reports 100 per second.
 fn cpu_ticks(pid: u32) -> Result<u64, TestError> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).context("its CPU time")?;
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).context("reading the process's CPU time")?;
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
     let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<u64>().ok());
     match (ticks(11), ticks(12)) {
@@ -204,7 +204,7 @@ pub(super) fn many_members(context: &ScenarioContext<'_>) -> Result<(), TestErro
     let (heartbeats, smallest) = (ticks[1] - ticks[0], ticks[2] - ticks[1]);
     let each = |ticks: u64| ticks as f64 * TICK_US / (HEARTBEAT_ROUNDS * MEMBERS) as f64;
     context.report_measurement(&format!(
-        "CPU: {:.1} us a heartbeat, {:.1} us an ApiVersions",
+        "CPU: {:.1} us per heartbeat, {:.1} us per ApiVersions request",
         each(heartbeats),
         each(smallest)
     ));

@@ -32,14 +32,17 @@ pub(super) fn check_group_commands(
         match kind {
             BrokerKind::Thalweg => {
                 let moved = format!("{name} 0-1: nobody -> ");
-                ensure_contains(&reason, &["joins as a new member", &moved, "-> nobody", "took "])
+                ensure_contains(&reason, &["joined as a new member", &moved, "-> nobody", "took "])
             }
-            BrokerKind::Kafka => ensure_contains(&reason, &["keeps no journal"]),
+            BrokerKind::Kafka => ensure_contains(&reason, &["keeps no rebalance history"]),
         }?;
         check_offset_resets(context, cli, name).context(name)?;
         cli.stdout(&["group", "delete", name])?;
         cli.expect_failure(&["group", "delete", name])?;
-        ensure_contains(&cli.stdout(&["group", "delete", name, "--if-exists"])?, &["there is no group"])?;
+        ensure_contains(
+            &cli.stdout(&["group", "delete", name, "--if-exists"])?,
+            &[&format!("group {name} does not exist")],
+        )?;
     }
     Ok(())
 }
@@ -53,13 +56,16 @@ fn check_active_group(
 ) -> Result<(), TestError> {
     let member = Member::start(context, &java(group), (&cli.address, group, group), 1, &[])?;
     let ends: PartitionEndOffsets = [(0, 500), (1, 500)].into();
-    member.wait_until(context, "commit of the end", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
+    member
+        .wait_until(context, "a commit of the end offsets", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
     let listed = cli.stdout(&["group", "list", "--state", "stable", "--output", "json"])?;
     ensure_contains(
         &listed,
         &[&format!("\"group\":\"{group}\",\"type\":\"{}", listed_type(&listed, group_type)), "Stable"],
     )?;
-    ensure(!cli.stdout(&["group", "list", "--state", "empty"])?.contains(group), || "it has a member".to_owned())?;
+    ensure(!cli.stdout(&["group", "list", "--state", "empty"])?.contains(group), || {
+        "a group with a member is listed as empty".to_owned()
+    })?;
     let described = cli.stdout(&["group", "describe", group, "--output", "json"])?;
     let client = format!("\"client\":\"{group}-1\"");
     let partitions = format!("\"partitions\":{{\"{group}\":[0,1]}}");
@@ -116,5 +122,8 @@ fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) ->
     })?;
     let described = cli.stdout(&["group", "describe", group, "--output", "json"])?;
     ensure_contains(&described, &["\"lag\":250,", "\"next\":null,\"deleted_unread\":150"])?;
-    ensure_contains(&cli.stdout(&["group", "describe", group])?, &["the next 150 records were deleted unread"])
+    ensure_contains(
+        &cli.stdout(&["group", "describe", group])?,
+        &["the next 150 records were deleted before being read"],
+    )
 }

@@ -30,12 +30,14 @@ pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Resu
         node.stop()?;
         output.push(decode_offsets_topic(context, &plan)?);
     }
-    let [kafkas, ours] = &output[..] else { return Err(TestError::Failed("two dumps are wanted".to_owned())) };
+    let [kafkas, ours] = &output[..] else { return Err(TestError::Failed("expected two dumps".to_owned())) };
     for (number, (kafkas, ours)) in kafkas.iter().zip(ours).enumerate() {
         ensure(kafkas == ours, || format!("record {number}: Kafka writes\n    {kafkas}\n  and the node\n    {ours}"))?;
     }
     let dump = || format!("Kafka:\n{}\nthe node:\n{}", kafkas.join("\n"), ours.join("\n"));
-    ensure(kafkas.len() == ours.len(), || format!("{} records and {}; {}", kafkas.len(), ours.len(), dump()))?;
+    ensure(kafkas.len() == ours.len(), || {
+        format!("Kafka wrote {} records and the node {}; {}", kafkas.len(), ours.len(), dump())
+    })?;
     let all = kafkas.join("\n");
     ensure(kafkas.len() >= 15, dump)?;
     ensure_contains(&all, &["<DELETE>", "static-one", "\"first\"", "\"classicMemberMetadata\":{"])?;
@@ -43,7 +45,7 @@ pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Resu
     for kind in ["1", "2", "3", "5", "6", "7", "8", "16"] {
         ensure_contains(&all, &[&format!("{{\"type\":\"{kind}\"")])?;
     }
-    context.report_measurement(&format!("{} records alike", ours.len()));
+    context.report_measurement(&format!("{} records match", ours.len()));
     Ok(())
 }
 
@@ -202,7 +204,7 @@ fn check_tool_with_client(
     let [group_type, assignor] = kind;
     let member = Member::start(context, &java(flavour), (at, "readers", "t"), 1, &[])?;
     let ends = [(0, 500), (1, 500)].into();
-    member.wait_until(context, "commit of the end", |lines| {
+    member.wait_until(context, "a commit of the end offsets", |lines| {
         crate::members::has_committed_to_end(lines, &ends).then_some(())
     })?;
     context.java(|java| {
@@ -262,7 +264,7 @@ fn check_offset_resets(java: &mut Java, at: &str) -> Result<(), TestError> {
     let described = run_groups_tool(java, at, &["--describe", "--group", "readers", "--offsets"])?;
     let still =
         described.lines().any(|line| words(line).get(..3) == Some(&["readers", "t", "1"]) && words(line)[3] != "-");
-    ensure(!still, || format!("a deleted offset is there: {described}"))?;
+    ensure(!still, || format!("a deleted offset is still listed: {described}"))?;
     run_groups_tool(java, at, &["--delete", "--group", "readers"])?;
     let left = run_groups_tool(java, at, &["--list"])?;
     ensure(!left.contains("readers"), || format!("a deleted group is listed: {left}"))

@@ -60,7 +60,7 @@ fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOf
         Some((partition.parse().ok()?, end.parse().ok()?))
     };
     let ends: PartitionEndOffsets = output.lines().filter_map(end).collect();
-    ensure(ends.len() == PARTITIONS, || format!("the ends of {PARTITIONS} partitions: {output}"))?;
+    ensure(ends.len() == PARTITIONS, || format!("expected the end offsets of {PARTITIONS} partitions: {output}"))?;
     Ok(ends)
 }
 
@@ -90,7 +90,7 @@ impl Group {
         mark: usize,
         partitions: usize,
     ) -> Result<(), TestError> {
-        let description = format!("reading of {partitions} partitions");
+        let description = format!("reads from {partitions} partitions");
         self.members[index]
             .wait_until(context, &description, |lines| (partitions_read(&lines[mark..]) >= partitions).then_some(()))
     }
@@ -115,8 +115,11 @@ pub(super) fn join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestEr
         groups.iter_mut().try_for_each(|group| group.join(context, &node))?;
         groups.iter().try_for_each(|group| group.await_reads(context, index, 0, partitions))?;
     }
-    groups.iter().try_for_each(|group| group.members[0].leave(context)).context("the first leaves")?;
-    groups.iter().try_for_each(|group| group.members[1].stop_without_leaving(context)).context("the second dies")?;
+    groups.iter().try_for_each(|group| group.members[0].leave(context)).context("the first member leaves")?;
+    groups
+        .iter()
+        .try_for_each(|group| group.members[1].stop_without_leaving(context))
+        .context("the second member crashes")?;
     let left = now();
     for group in &groups {
         let mark = group.members[2].line_count(context)?;
@@ -125,18 +128,19 @@ pub(super) fn join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestEr
     let elapsed = now() - left;
     let ends = end_load(context, &node)?;
     for group in &groups {
-        group.members[2]
-            .wait_until(context, "commit of the end", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
+        group.members[2].wait_until(context, "a commit of the end offsets", |lines| {
+            has_committed_to_end(lines, &ends).then_some(())
+        })?;
         group.members[2].leave(context)?;
     }
     let total: u64 = ends.values().sum();
     for group in &groups {
         let (again, committed) = group.check_consumption(&ends)?;
-        ensure(committed == ends, || format!("{}: committed {committed:?}, ends {ends:?}", group.variant.name))?;
-        context.report_measurement(&format!("{}: {total} records, {again} read again", group.variant.name));
+        ensure(committed == ends, || format!("{}: committed {committed:?}, end offsets {ends:?}", group.variant.name))?;
+        context.report_measurement(&format!("{}: {total} records, {again} reread", group.variant.name));
     }
     context.report_measurement(&format!(
-        "the last member had everything {} ms after another one's death",
+        "the last member took over all partitions {} ms after another member crashed",
         elapsed.as_millis()
     ));
     node.stop()
@@ -151,8 +155,8 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
     start_load(context, &node)?;
     for round in 0..KILLS {
         groups.iter_mut().try_for_each(|group| group.join(context, &node))?;
-        // The number of acknowledgements times the kill before, during or after the rebalance that the new member
-        // triggered.
+        // The number of acknowledgements determines whether the kill occurs before, during or after the rebalance that
+        // the new member triggered.
         context.java(|java| java.peer(&["load-await", &(40 + 130 * (round % 3)).to_string(), "240"]))?;
         node.kill()?;
         node = plan.start(context)?;
@@ -169,12 +173,12 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
         let committed = || committed(context, &node.address, group_id);
         let until = now() + conformance::process::CLIENT_DEADLINE;
         while committed()? != ends {
-            ensure(now() < until, || format!("{group_id} does not get to {ends:?}"))?;
+            ensure(now() < until, || format!("{group_id} did not commit the end offsets {ends:?}"))?;
         }
         last.leave(context)?;
         let (again, confirmed) = group.check_consumption(&ends)?;
         ensure(confirmed.iter().all(|(partition, offset)| ends[partition] >= *offset), || format!("{confirmed:?}"))?;
-        context.report_measurement(&format!("{group_id}: {} records, {again} read again", ends.values().sum::<u64>()));
+        context.report_measurement(&format!("{group_id}: {} records, {again} reread", ends.values().sum::<u64>()));
     }
     node.stop()
 }
@@ -186,7 +190,7 @@ pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestErr
     let all = client_variants(context, true)?;
     let flavour = |name: &str| all.iter().find(|flavour| flavour.name == name).cloned();
     let Some(confluent) = flavour("confluent-consumer") else {
-        return Err(TestError::Skipped("confluent-kafka cannot be had".to_owned()));
+        return Err(TestError::Skipped("confluent-kafka is not available".to_owned()));
     };
     start_load(context, &node)?;
     let mut group = Group::new(java("java-range"));
@@ -200,22 +204,22 @@ pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestErr
         group.await_reads(context, 0, mark, 2)?;
     }
     let listed = groups_of_type(context, &node.address, "consumer")?;
-    ensure(listed.contains(group.variant.name), || format!("it is no consumer group: {listed}"))?;
+    ensure(listed.contains(group.variant.name), || format!("the group is not listed as a consumer group: {listed}"))?;
     let mark = group.members[2].line_count(context)?;
-    group.members[1].stop_without_leaving(context).context("the Java member of KIP-848 dies")?;
+    group.members[1].stop_without_leaving(context).context("the Java KIP-848 member crashes")?;
     group.await_reads(context, 2, mark, 3)?;
     let mark = group.members[0].line_count(context)?;
-    group.members[2].leave(context).context("the last member of KIP-848 leaves")?;
+    group.members[2].leave(context).context("the last KIP-848 member leaves")?;
     group.await_reads(context, 0, mark, PARTITIONS)?;
     let listed = groups_of_type(context, &node.address, "classic")?;
-    ensure(listed.contains(group.variant.name), || format!("it is no classic group: {listed}"))?;
+    ensure(listed.contains(group.variant.name), || format!("the group is not listed as a classic group: {listed}"))?;
     let ends = end_load(context, &node)?;
     group.members[0]
-        .wait_until(context, "commit of the end", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
+        .wait_until(context, "a commit of the end offsets", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
     group.members[0].leave(context)?;
     let (again, committed) = group.check_consumption(&ends)?;
-    ensure(committed == ends, || format!("committed {committed:?}, ends {ends:?}"))?;
-    context.report_measurement(&format!("{} records, {again} read again", ends.values().sum::<u64>()));
+    ensure(committed == ends, || format!("committed {committed:?}, end offsets {ends:?}"))?;
+    context.report_measurement(&format!("{} records, {again} reread", ends.values().sum::<u64>()));
     node.stop()
 }
 
@@ -247,7 +251,9 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
             group.await_reads(context, index, mark, PARTITIONS / 2)?;
             let since = group.members[index].lines().split_off(mark);
             let noticed = ["lost", "revoked", "assigned"].map(|kind| lines_of_kind(&since, kind).len());
-            ensure(noticed == [0; 3], || format!("with {kind:?} a member had to begin anew: {since:?}"))?;
+            ensure(noticed == [0; 3], || {
+                format!("after {kind:?} took over, a member's assignment was disrupted: {since:?}")
+            })?;
         }
     }
     let ends = end_load(context, &node)?;
@@ -260,12 +266,12 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
             let its = ends.iter().filter(|(partition, _)| has.contains(partition) && !left.contains(partition));
             has_committed_to_end(lines, &its.map(|(partition, end)| (*partition, *end)).collect()).then_some(())
         };
-        member.wait_until(context, "commit of the end", of_its)?;
+        member.wait_until(context, "a commit of the end offsets", of_its)?;
     }
     group.members.iter().try_for_each(|member| member.leave(context))?;
     let (again, committed) = group.check_consumption(&ends)?;
-    ensure(committed == ends, || format!("committed {committed:?}, ends {ends:?}"))?;
-    context.report_measurement(&format!("{} records, {again} read again", ends.values().sum::<u64>()));
+    ensure(committed == ends, || format!("committed {committed:?}, end offsets {ends:?}"))?;
+    context.report_measurement(&format!("{} records, {again} reread", ends.values().sum::<u64>()));
     node.stop()
 }
 
@@ -286,12 +292,14 @@ pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestEr
         let at = (node.address.as_str(), group.as_str(), TOPIC);
         let member = Member::start(context, &flavour, at, 1, &["seek=1700000006000"])?;
         let ends: PartitionEndOffsets = (0..6).map(|partition| (partition, 200)).collect();
-        member.wait_until(context, "commit of the end", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
+        member.wait_until(context, "a commit of the end offsets", |lines| {
+            has_committed_to_end(lines, &ends).then_some(())
+        })?;
         let lines = member.lines();
         for partition in 0..PARTITIONS {
             let first = lines.iter().find(|line| line.starts_with(&format!("read {partition} ")));
             ensure(first.is_some_and(|line| line.starts_with(&format!("read {partition} 100 "))), || {
-                format!("{}: {first:?} of partition {partition}, not from 100", flavour.name)
+                format!("{}: the first read of partition {partition} is {first:?}, expected offset 100", flavour.name)
             })?;
         }
         member.leave(context)?;
@@ -326,15 +334,15 @@ fn check_static_member(context: &ScenarioContext<'_>, node: &Node) -> Result<(),
     let back = start(3, "group.instance.id=goes")?;
     has(&back, 0, PARTITIONS / 2)?;
     ensure(lines_of_kind(&back.lines(), "assigned") == lines_of_kind(&leaver.lines(), "assigned"), || {
-        format!("it had {:?} and came back to {:?}", leaver.lines(), back.lines())
+        format!("the static member had {:?} and rejoined with {:?}", leaver.lines(), back.lines())
     })?;
     ensure(lines_of_kind(&back.lines(), "generation") == lines_of_kind(&leaver.lines(), "generation"), || {
-        format!("a rebalance for a static member: {:?}", back.lines())
+        format!("a static member caused a rebalance: {:?}", back.lines())
     })?;
     stays.leave(context)?;
     let since = &stays.lines()[mark..];
     ensure(lines_of_kind(since, "generation").is_empty() && lines_of_kind(since, "lost").is_empty(), || {
-        format!("the other one noticed: {since:?}")
+        format!("the other member's assignment was disrupted: {since:?}")
     })?;
     back.leave(context)
 }
@@ -348,7 +356,7 @@ fn check_cooperative_member(context: &ScenarioContext<'_>, node: &Node) -> Resul
     first.wait_until(context, "all partitions", count("assigned", PARTITIONS))?;
     let second = Member::start(context, &java("java-cooperative"), at, 2, &[])?;
     second.wait_until(context, "half of the partitions", count("assigned", PARTITIONS / 2))?;
-    first.wait_until(context, "half of them revoked", count("revoked", PARTITIONS / 2))?;
+    first.wait_until(context, "half of the partitions to be revoked", count("revoked", PARTITIONS / 2))?;
     first.line_count(context)?;
     ensure(lines_of_kind(&first.lines(), "assigned").len() == PARTITIONS, || format!("{:?}", first.lines()))?;
     second.leave(context)?;

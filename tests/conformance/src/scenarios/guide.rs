@@ -59,12 +59,12 @@ struct Reader<'s> {
 
 pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
     if ctx.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("this is about Thalweg's own guide".to_owned()));
+        return Err(TestError::Skipped("the guide only applies to Thalweg".to_owned()));
     }
     check_all_pages_covered()?;
     let bin = ctx.path("bin");
     std::fs::create_dir(&bin).context(bin.display())?;
-    let exe = std::path::absolute(binary(ctx)?).context("the program's path")?;
+    let exe = std::path::absolute(binary(ctx)?).context("resolving the binary's path")?;
     std::os::unix::fs::symlink(&exe, bin.join("thalweg")).context("thalweg")?;
     let archive = ["-czf", "thalweg-0.1.0-linux-amd64.tar.gz", "-C", "bin", "thalweg"];
     conformance::process::run(Command::new("tar").args(archive).current_dir(&ctx.dir), CLIENT_DEADLINE)?;
@@ -95,18 +95,18 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
     }
     queries::check_exactly_once_after_kill(&reader)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))?;
+    ensure(status.success(), || format!("the node exited with {status}"))?;
     cluster::run_cluster_page(&reader)
 }
 
 /// Runs the security page. Its node listens on the default port, which a test must not use, so the port is rewritten.
 pub(super) fn security_examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
     if ctx.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("this is about Thalweg's own guide".to_owned()));
+        return Err(TestError::Skipped("the guide only applies to Thalweg".to_owned()));
     }
     let bin = ctx.path("bin");
     std::fs::create_dir(&bin).context(bin.display())?;
-    let exe = std::path::absolute(binary(ctx)?).context("the program's path")?;
+    let exe = std::path::absolute(binary(ctx)?).context("resolving the binary's path")?;
     std::os::unix::fs::symlink(&exe, bin.join("thalweg")).context("thalweg")?;
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
     let port = ctx.port().to_string();
@@ -128,7 +128,7 @@ pub(super) fn security_examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Resul
     }
     let node = node.ok_or_else(|| TestError::Failed(format!("{SECURITY} starts no node")))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))
+    ensure(status.success(), || format!("the node exited with {status}"))
 }
 
 /// Checks that no page with commands is left untested.
@@ -192,7 +192,7 @@ impl Reader<'_> {
                 Ok(command)
             }),
             kind if DEDICATED_HOST_BLOCKS.contains(&kind) || DISPLAY_ONLY_BLOCKS.contains(&kind) => Ok(()),
-            other => fail(format!("no test knows blocks of the kind `{other}`")),
+            other => fail(format!("no test handles blocks of kind `{other}`")),
         }
     }
 
@@ -224,7 +224,7 @@ impl Reader<'_> {
         let text = text.trim().trim_start_matches("./");
         let node = self.start(&format!("{text} --listen 127.0.0.1:0"))?;
         let status = node.terminate(CLIENT_DEADLINE)?;
-        ensure(status.success(), || format!("its end: {status}"))
+        ensure(status.success(), || format!("the node exited with {status}"))
     }
 
     /// Runs a sample program that produces a ride from Lagos and prints what it consumes.
@@ -236,7 +236,9 @@ impl Reader<'_> {
     ) -> Result<(), TestError> {
         let Some(peer) = self.ctx.peer(language, peer)? else { return Ok(()) };
         let output = run(&mut self.command(command(&peer)?), CLIENT_DEADLINE)?.stdout_text();
-        ensure(output.contains("Lagos") && output.contains("120"), || format!("no ride in what it says: {output}"))
+        ensure(output.contains("Lagos") && output.contains("120"), || {
+            format!("the sample program did not print the ride: {output}")
+        })
     }
 }
 

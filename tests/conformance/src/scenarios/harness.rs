@@ -25,7 +25,7 @@ pub(super) fn responses_exclude_client_logs(context: &ScenarioContext<'_>) -> Re
             let is_its_own =
                 response.stderr.contains(&format!("no command {question}\n")) && response.stdout.is_empty();
             ensure(is_its_own && !response.stderr.contains("WARN"), || {
-                format!("{question} was answered: {response:?}")
+                format!("unexpected response to {question}: {response:?}")
             })?;
         }
         Ok(())
@@ -33,7 +33,7 @@ pub(super) fn responses_exclude_client_logs(context: &ScenarioContext<'_>) -> Re
     let left = context.harness.terminate_leaked(Duration::ZERO)?;
     let producers =
         left.iter().filter(|one| one.contains("`load-start") && one.contains("kafka-producer-network-thread"));
-    ensure(producers.count() == CLIENTS, || format!("{CLIENTS} producers are left behind, and this is found: {left:?}"))
+    ensure(producers.count() == CLIENTS, || format!("expected {CLIENTS} leaked producers, found: {left:?}"))
 }
 
 /// An orphaned process and a client in the shared JVM are both detected, reported and stopped.
@@ -48,10 +48,10 @@ pub(super) fn leaks_are_detected(context: &ScenarioContext<'_>) -> Result<(), Te
     let left = context.harness.terminate_leaked(Duration::ZERO)?;
     let is_named = |words: [&str; 2]| left.iter().any(|one| words.iter().all(|word| one.contains(word)));
     ensure(is_named([&orphan, "cat /dev/zero"]) && is_named(["java `member-start lonely", "with [member"]), || {
-        format!("the process {orphan} and the member are left behind, and this is found: {left:?}")
+        format!("expected process {orphan} and the member to be reported as leaked, found: {left:?}")
     })?;
     let left = context.harness.terminate_leaked(Duration::ZERO)?;
-    ensure(left.is_empty(), || format!("they were not ended: {left:?}"))
+    ensure(left.is_empty(), || format!("the leaks were not stopped: {left:?}"))
 }
 
 /// A scenario that waits forever for a process fails without hanging the whole run.
@@ -60,5 +60,5 @@ pub(super) fn hung_scenario_times_out(context: &ScenarioContext<'_>) -> Result<(
     let forever = || run(Command::new("sh").args(["-c", "exec cat /dev/zero >/dev/null"]), CLIENT_DEADLINE);
     let ended = watchdog.run_with_timeout(context.name, forever);
     let was_killed = matches!(&ended, Err(TestError::Failed(reason)) if !reason.contains("not done after"));
-    ensure(was_killed, || format!("it was not killed: {ended:?}"))
+    ensure(was_killed, || format!("the hung process was not killed: {ended:?}"))
 }

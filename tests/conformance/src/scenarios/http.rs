@@ -37,7 +37,7 @@ pub(super) fn operations_outlive_requests(context: &ScenarioContext<'_>) -> Resu
     for value in [1, 2] {
         let output = request("/topics/rides", "json.v2+json", &format!(r#"{{"records":[{{"value":{value}}}]}}"#))?;
         ensure(output.contains(r#""offset":0,"error_code":null"#), || {
-            format!("the first record of a topic: {output}")
+            format!("unexpected response for the topic's first record: {output}")
         })?;
         if value == 1 {
             run(Command::new(&exe).args(["topic", "delete", "rides", "-b", &address]), CLIENT_DEADLINE)?;
@@ -49,12 +49,12 @@ pub(super) fn operations_outlive_requests(context: &ScenarioContext<'_>) -> Resu
         let output = request("/consumers/web/instances/one/records?timeout=100", "", "")?;
         if output != "[]" {
             let expected = r#"[{"topic":"rides","key":null,"value":2,"partition":0,"offset":0}]"#;
-            ensure(output == expected, || format!("the records are {output}"))?;
+            ensure(output == expected, || format!("unexpected records: {output}"))?;
             let status = node.terminate(CLIENT_DEADLINE)?;
-            return ensure(status.success(), || format!("the end of the node: {status}"));
+            return ensure(status.success(), || format!("the node exited with {status}"));
         }
     }
-    fail("the member has no records".to_owned())
+    fail("the consumer received no records".to_owned())
 }
 
 /// The login module for PLAIN in JAAS configs.
@@ -126,7 +126,7 @@ fn check_postgres_auth_fails(context: &ScenarioContext<'_>, port: u16, ca: &Path
     psql.args(["-h", "localhost", "-p", &port.to_string(), "-U", "alice", "-c", "SELECT 1"]);
     psql.env("PGPASSWORD", "ali").env("PGSSLMODE", "verify-full").env("PGSSLROOTCERT", ca);
     let output = run_unchecked(&mut psql, CLIENT_DEADLINE)?.stderr;
-    ensure(output.contains("password authentication failed"), || format!("a stranger with TLS hears: {output}"))
+    ensure(output.contains("password authentication failed"), || format!("an unknown user over TLS got: {output}"))
 }
 
 /// Starts a node with users, TLS and all HTTP services. Returns its process and address.
@@ -190,7 +190,7 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
          sasl.jaas.config={PLAIN_LOGIN_MODULE} username=\"admin\" password=\"a:dmin\";\n",
         pem_store_configs("truststore", &ca)
     );
-    std::fs::write(&admin, lines).context("the client's configuration")?;
+    std::fs::write(&admin, lines).context("writing the client configuration")?;
     let thalweg = |words: &[&str]| {
         let mut command = Command::new(&exe);
         command.args(words).args(["-b", &address, "--command-config"]).arg(&admin);
@@ -224,23 +224,25 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
     .chain(CONSOLE_REQUESTS.map(|(user, path, body, status)| (user, &console, path, body, status)))
     {
         let output = http_status(user, address, path, body, &ca)?;
-        ensure(output == status, || format!("{user} at {address}{path}: {output}, and not {status}"))?;
+        ensure(output == status, || format!("{user} at {address}{path}: got {output}, expected {status}"))?;
     }
     let new_ca = others.join("ca.pem");
-    ensure(http_status("", &registry, "/", None, &new_ca)? == "000", || "a stranger has signed".to_owned())?;
-    std::fs::copy(others.join("node-1.pem"), &key).context("another certificate")?;
+    ensure(http_status("", &registry, "/", None, &new_ca)? == "000", || {
+        "the server's certificate was accepted with the wrong CA".to_owned()
+    })?;
+    std::fs::copy(others.join("node-1.pem"), &key).context("replacing the certificate")?;
     let output = http_status("", &registry, "/", None, &new_ca)?;
-    ensure(output == "401", || format!("the replaced certificate: {output}"))?;
+    ensure(output == "401", || format!("after replacing the certificate: {output}"))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))?;
+    ensure(status.success(), || format!("the node exited with {status}"))?;
     check_denial_audited(&context.path("audit.log"))
 }
 
 fn check_denial_audited(audit: &Path) -> Result<(), TestError> {
-    let audit = std::fs::read_to_string(audit).context("the audit log")?;
+    let audit = std::fs::read_to_string(audit).context("reading the audit log")?;
     let words = ["User:alice", "SchemaRegistry", "WRITE", "fares", "\"allowed\":false"];
     let is_logged = |line: &str| words.iter().all(|word| line.contains(word));
-    ensure(audit.lines().any(is_logged), || format!("the audit log lacks a refusal: {audit}"))
+    ensure(audit.lines().any(is_logged), || format!("the audit log is missing a denial: {audit}"))
 }
 
 /// A web page can stream a topic as server-sent events and resume where it left off. Each service's OpenAPI document
@@ -280,7 +282,7 @@ pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestE
     let first = follow("first.log", &[&format!("{topic}?from=beginning")])?;
     let data = event(&first, "0:1")?;
     let expected = r#""key":{"type":"STRING","data":"lagos"},"value":{"type":"JSON","data":1}}"#;
-    ensure(data.ends_with(expected), || format!("an event has {data}"))?;
+    ensure(data.ends_with(expected), || format!("unexpected event data: {data}"))?;
     let output = first.output_text().to_ascii_lowercase();
     ensure(output.contains("access-control-allow-origin: http://localhost:3000"), || output)?;
     first.send_sigkill()?;
@@ -288,11 +290,11 @@ pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestE
     let second = follow("second.log", &["-H", "Last-Event-ID: 0:1", &topic])?;
     let data = event(&second, "0:2")?;
     let is_next = data.contains(r#""offset":1,"#) && data.ends_with(r#""value":{"type":"AVRO","data":2}}"#);
-    ensure(is_next, || format!("the next event has {data}"))?;
+    ensure(is_next, || format!("unexpected data in the next event: {data}"))?;
     second.send_sigkill()?;
     check_openapi_documents(context, &registry, (&proxy, &cluster))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))
+    ensure(status.success(), || format!("the node exited with {status}"))
 }
 
 /// Checks that a standard OpenAPI validator accepts both documents, and that every operation in the proxy's document is
@@ -310,9 +312,9 @@ fn check_openapi_documents(
             CLIENT_DEADLINE,
         )?;
         run(Command::new(&python).args(["-m", "openapi_spec_validator"]).arg(&path), CLIENT_DEADLINE)
-            .context(format!("the document of {address}"))?;
+            .context(format!("validating the OpenAPI document of {address}"))?;
     }
-    let document = std::fs::read(context.path("openapi.json")).context("the proxy's document")?;
+    let document = std::fs::read(context.path("openapi.json")).context("reading the proxy's OpenAPI document")?;
     let document = json(&document)?;
     for (path, methods) in document["paths"].as_object().into_iter().flatten() {
         for method in methods.as_object().into_iter().flatten().map(|(method, _)| method.to_ascii_uppercase()) {
@@ -326,12 +328,12 @@ fn check_openapi_documents(
             command.args(["-s", "-X", &method, &format!("http://{proxy}{path}")]);
             let output = run(&mut command, CLIENT_DEADLINE)?.stdout_text();
             let is_unknown = output.contains("HTTP 405");
-            ensure(!is_unknown, || format!("{method} {path} is described and not served: {output}"))?;
+            ensure(!is_unknown, || format!("{method} {path} is documented but not served: {output}"))?;
         }
     }
     Ok(())
 }
 
 fn json(text: &[u8]) -> Result<Value, TestError> {
-    serde_json::from_slice(text).map_err(std::io::Error::from).context("an answer as JSON")
+    serde_json::from_slice(text).map_err(std::io::Error::from).context("parsing the response as JSON")
 }

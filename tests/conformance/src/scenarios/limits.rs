@@ -32,7 +32,7 @@ pub(super) fn batch_larger_than_fetch_limit(context: &ScenarioContext<'_>) -> Re
     let consume = ["-C", "-o", "beginning", "-e", "-q", "-X", "fetch.message.max.bytes=100"];
     let got = run(&mut kcat_command(&binary, &node.address, "t", &consume), CLIENT_DEADLINE)?.stdout;
     let expected = std::fs::read(&file).context(file.display())?;
-    ensure(got == expected, || format!("{} bytes came back of {}", got.len(), expected.len()))?;
+    ensure(got == expected, || format!("consumed {} bytes, expected {}", got.len(), expected.len()))?;
     node.stop()
 }
 
@@ -52,7 +52,7 @@ pub(super) fn shutdown_with_low_fd_limit(context: &ScenarioContext<'_>) -> Resul
     let produce = ["-P", "-b", &address, "-t", "t", "-X", "sticky.partitioning.linger.ms=0", "-l"];
     run(Command::new(&binary).args(produce).arg(&file), CLIENT_DEADLINE)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("SIGTERM ended it with {status}"))
+    ensure(status.success(), || format!("the node exited with {status} after SIGTERM"))
 }
 
 /// A fetch at the log end with a wait of minutes returns as soon as a record arrives.
@@ -98,12 +98,12 @@ pub(super) fn oversized_batch(context: &ScenarioContext<'_>) -> Result<(), TestE
     let produce = ["-P", "-z", "none", "-X", "message.max.bytes=4000000", &large.display().to_string()];
     let output = run_unchecked(&mut kcat_command(&binary, &node.address, "small", &produce), CLIENT_DEADLINE)?;
     ensure(output.stderr.contains("Message size too large"), || {
-        format!("2 MB into a topic for 1 MB: {}", output.stderr)
+        format!("a 2 MB record for a topic limited to 1 MB was not rejected: {}", output.stderr)
     })?;
     run(&mut kcat_command(&binary, &node.address, "large", &produce), CLIENT_DEADLINE)?;
     let consume = ["-C", "-o", "beginning", "-e", "-q"];
     let got = run(&mut kcat_command(&binary, &node.address, "large", &consume), CLIENT_DEADLINE)?.stdout;
-    ensure(got.len() == 2_000_001, || format!("{} bytes came back", got.len()))?;
+    ensure(got.len() == 2_000_001, || format!("consumed {} bytes", got.len()))?;
     node.stop()
 }
 
@@ -118,11 +118,11 @@ pub(super) fn idle_connections(context: &ScenarioContext<'_>) -> Result<(), Test
     let (until, mut last_request) = (now() + CLIENT_DEADLINE, now());
     // While the idle connection is open, its read timeout paces the requests on the active one.
     while expect_close(&mut idle).is_err() {
-        ensure(now() < until, || "an idle connection stays open".to_owned())?;
+        ensure(now() < until, || "the idle connection was not closed".to_owned())?;
         let before = std::mem::replace(&mut last_request, now());
         if let Err(error) = api_versions(&mut busy) {
             // On a loaded machine, the pause may have exceeded the idle timeout.
-            ensure(now() - before >= idle_max, || format!("a connection that is in use: {error:?}"))?;
+            ensure(now() - before >= idle_max, || format!("an active connection was closed: {error:?}"))?;
             busy = connect(&node.address)?;
         }
     }
@@ -140,7 +140,9 @@ pub(super) fn connections_per_ip(context: &ScenarioContext<'_>) -> Result<(), Te
         }
     }
     // Kafka counts its own connections between broker and controller, too.
-    ensure((10..=20).contains(&open.len()), || format!("{} of 40 connections are served, 20 may be", open.len()))?;
+    ensure((10..=20).contains(&open.len()), || {
+        format!("{} of 40 connections were served; the limit is 20", open.len())
+    })?;
     api_versions(&mut open[0]).context("the first connection")?;
     open.clear();
     let until = now() + CLIENT_DEADLINE;

@@ -77,7 +77,7 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: Plan) -> Result<(
 
     let second = first.migrated_to(other);
     let node = second.start(context).map_err(|error| error.context(format!("{other:?} takes over")))?;
-    ensure_same_state("after the take-over", &before, &verify_and_capture_state(context, &node.address)?)?;
+    ensure_same_state("after the takeover", &before, &verify_and_capture_state(context, &node.address)?)?;
     context.java(|java| {
         let create = [
             "--bootstrap-server",
@@ -114,8 +114,8 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: Plan) -> Result<(
     disk::dump_topic_files(context, &second.data)?;
     disk::dump_metadata_files(context, &second.data)?;
 
-    let node = first.start(context).map_err(|error| error.context("the first broker comes back"))?;
-    ensure_same_state("after coming back", &after, &verify_and_capture_state(context, &node.address)?)?;
+    let node = first.start(context).map_err(|error| error.context("rolling back to the first broker"))?;
+    ensure_same_state("after the rollback", &after, &verify_and_capture_state(context, &node.address)?)?;
     ensure(after.1.contains("of-the-second second 1 1000") && !after.1.contains("simple"), || after.1.clone())?;
     ensure(after.0.contains("segment.ms=777777777") && after.0.contains("max.message.bytes=654321"), || {
         after.0.clone()
@@ -140,7 +140,7 @@ fn await_metadata_segment_deleted(context: &ScenarioContext<'_>, plan: &Plan) ->
     let node = plan.start(context)?;
     let (mut stream, until) = (wire::connect(&node.address)?, now() + CLIENT_DEADLINE);
     while plan.data.join(FIRST_METADATA_SEGMENT).exists() {
-        ensure(now() < until, || "the metadata log still begins at offset 0".to_owned())?;
+        ensure(now() < until, || "the metadata log still starts at offset 0".to_owned())?;
         wire::is_leader(&mut stream, "rich-none", 0)?;
     }
     node.stop()
@@ -191,7 +191,7 @@ pub(super) fn storage_format(context: &ScenarioContext<'_>) -> Result<(), TestEr
     let plan = context.plan()?.use_config_file();
     plan.format(context, &[])?;
     // Formatting again must fail, and with `--ignore-formatted` must succeed without changes.
-    ensure(plan.format(context, &[]).is_err(), || "it formatted a folder that was formatted".to_owned())?;
+    ensure(plan.format(context, &[]).is_err(), || "formatting an already formatted directory succeeded".to_owned())?;
     plan.format(context, &["--ignore-formatted"])?;
     let plan = disk::populate_log_dir(context, plan)?;
     migrate_and_roll_back(context, plan)

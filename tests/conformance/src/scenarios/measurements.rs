@@ -23,7 +23,7 @@ pub(super) fn startup_time_and_memory(context: &ScenarioContext<'_>) -> Result<(
     let node = plan.start(context)?;
     let idle = anon_rss_kib(node.child.pid())?;
     context.report_measurement(&format!(
-        "start to first reply {firsts:?} ms (the first formats), idle {:.1} MiB anonymous",
+        "start to first response {firsts:?} ms (the first start formats), idle anonymous memory {:.1} MiB",
         idle as f64 / 1024.0
     ));
     let count = PARTITIONS.to_string();

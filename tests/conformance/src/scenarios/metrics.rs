@@ -68,10 +68,12 @@ pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestErr
     for (name, kind) in [("java-range", "classic"), ("java-consumer", "consumer")] {
         let member = Member::start(context, &java(name), (&node.address, name, "t"), 1, &[])?;
         let ends: PartitionEndOffsets = [(0, 50), (1, 50)].into();
-        member.wait_until(context, "commit of the end", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
+        member.wait_until(context, "a commit of the end offsets", |lines| {
+            has_committed_to_end(lines, &ends).then_some(())
+        })?;
         let text = await_metrics(&free, "a stable group", |text| groups(text, kind, "Stable") == 1.0)?;
         let rebalances = sum_samples(&text, &[&format!("thalweg_group_rebalances_total{{type=\"{kind}\"}}")]);
-        ensure(rebalances >= 1.0, || format!("{rebalances} rebalances of a group of {kind}:\n{text}"))?;
+        ensure(rebalances >= 1.0, || format!("{rebalances} rebalances of a {kind} group:\n{text}"))?;
         member.leave(context)?;
         await_metrics(&free, "an empty group", |text| {
             groups(text, kind, "Empty") == 1.0 && groups(text, kind, "Stable") == 0.0
@@ -80,9 +82,11 @@ pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestErr
     let (_, text) = get(&free, "/metrics")?;
     let metric = |name: &str| sum_samples(&text, &[&format!("thalweg_{name}")]);
     ensure(metric("group_offsets ") == 4.0 && metric("offset_commits_total ") >= 4.0, || {
-        format!("four offsets:\n{text}")
+        format!("expected four offsets:\n{text}")
     })?;
-    ensure(metric("group_coordinator_partitions{state=\"active\"}") == 5.0, || format!("five partitions:\n{text}"))?;
+    ensure(metric("group_coordinator_partitions{state=\"active\"}") == 5.0, || {
+        format!("expected five active partitions:\n{text}")
+    })?;
     for histogram in ["load", "append", "commit"] {
         ensure(metric(&format!("group_coordinator_{histogram}_seconds_count ")) >= 1.0, || {
             format!("{histogram}:\n{text}")
@@ -141,7 +145,7 @@ pub(super) fn s49_hostile_scrapers(context: &ScenarioContext<'_>) -> Result<(), 
     let mut halves = Vec::new();
     for _ in 0..HALF_OPEN_CONNECTIONS {
         let mut stream = connect(&http)?;
-        stream.write_all(b"GET /metr").context("half a request")?;
+        stream.write_all(b"GET /metr").context("writing half a request")?;
         halves.push(stream);
     }
     for request in
@@ -172,7 +176,7 @@ fn check_error_counts(free: &str, stream: &mut TcpStream) -> Result<(), TestErro
     ensure(!is_leader(stream, "absent", 0)?, || "a topic that does not exist has a leader".to_owned())?;
     let moved = errors()? - before;
     ensure((moved - 1.0).abs() < f64::EPSILON, || {
-        format!("an unknown partition moved the errors of its API by {moved}")
+        format!("an unknown partition changed its API's error count by {moved}, expected 1")
     })?;
     let of_versions = sum_samples(&get(free, "/metrics")?.1, &["request_errors", "ApiVersions", "total"]);
     ensure(of_versions < f64::EPSILON, || format!("ApiVersions failed {of_versions} times"))
@@ -197,7 +201,7 @@ pub(super) fn metrics_and_health(context: &ScenarioContext<'_>) -> Result<(), Te
     ensure(status.contains(" 200 ") && after.contains("# TYPE "), || format!("/metrics: {status}: {after}"))?;
     let requests = |text: &str| sum_samples(text, &["request", "ApiVersions", "total"]);
     let moved = requests(&after) - requests(&before);
-    ensure(moved >= 10.0, || format!("10 ApiVersions requests moved their counter by {moved}:\n{after}"))?;
+    ensure(moved >= 10.0, || format!("10 ApiVersions requests changed their counter by {moved}:\n{after}"))?;
     check_error_counts(&free, &mut stream)?;
     node.stop()
 }

@@ -68,7 +68,7 @@ pub(super) fn wrong_cluster_id(context: &ScenarioContext<'_>) -> Result<(), Test
     std::fs::write(&meta, text.replace("cluster.id=4", "cluster.id=5")).context(meta.display())?;
     expect_exit_with(
         foreign_broker.launch(context)?,
-        &format!("{} belongs to another cluster", controller_address(&pair.plan)),
+        &format!("{} belongs to a different cluster", controller_address(&pair.plan)),
     )
 }
 
@@ -79,7 +79,7 @@ pub(super) fn controller_reformatted(context: &ScenarioContext<'_>) -> Result<()
     // This many records keep the broker's log longer than the new controller's, however late it fetches.
     pair.cli.stdout(&["topic", "create", "t", "--partitions", "200"])?;
     pair.controller.kill()?;
-    std::fs::remove_dir_all(&pair.plan.data).context("the controller's data")?;
+    std::fs::remove_dir_all(&pair.plan.data).context("removing the controller's data")?;
     pair.plan.format(context, &[])?;
     let _controller = ready(context, &pair.plan)?;
     expect_exit_with(pair.broker, "The controllers have lost metadata")
@@ -104,12 +104,12 @@ pub(super) fn wrong_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError
     let pair = ControllerAndBroker::start(context)?;
     pair.cli.stdout(&["topic", "create", "t"])?;
     for (line, reason) in [
-        ("cluster drain 99", "there is no broker 99"),
-        ("cluster move t --to 1", "there is no broker 1"),
+        ("cluster drain 99", "broker 99 does not exist"),
+        ("cluster move t --to 1", "broker 1 does not exist"),
         ("cluster move t --to 2,2", "lists broker 2 twice"),
         ("cluster unregister 2", "broker 2 is still active"),
-        (&format!("cluster add-controller 2 --at {}", pair.cli.address), "is no listener of a controller"),
-        (&format!("cluster quorum -b {}", controller_address(&pair.plan)), "is a listener for controllers"),
+        (&format!("cluster add-controller 2 --at {}", pair.cli.address), "is not a controller listener"),
+        (&format!("cluster quorum -b {}", controller_address(&pair.plan)), "is a controller listener"),
     ] {
         expect_cli_failure(&pair.cli, line, reason)?;
     }
@@ -125,11 +125,14 @@ pub(super) fn absent_nodes(context: &ScenarioContext<'_>) -> Result<(), TestErro
     expect_cli_failure(&cli, "cluster log-dirs --broker 3", "broker 3 is fenced")?;
 
     controller.kill()?;
-    ensure_contains(&cli.stdout(&["cluster", "describe"])?, &[&cli.address, "no majority of them is reached"])?;
-    expect_cli_failure(&cli, "cluster health", "no majority of them is reached")?;
-    expect_cli_failure(&cli, "doctor", "no majority of them is reached")?;
+    ensure_contains(
+        &cli.stdout(&["cluster", "describe"])?,
+        &[&cli.address, "no majority of the controllers is reachable"],
+    )?;
+    expect_cli_failure(&cli, "cluster health", "no majority of the controllers is reachable")?;
+    expect_cli_failure(&cli, "doctor", "no majority of the controllers is reachable")?;
     let names_cause =
-        |line: &str| line.contains("waits for its controller") && line.contains(&controller_address(&plan));
+        |line: &str| line.contains("waiting for the controller") && line.contains(&controller_address(&plan));
     broker.await_line(CLIENT_DEADLINE, |line| names_cause(line).then_some(()))
 }
 
@@ -170,11 +173,11 @@ fn expect_exit_with(node: ChildProcess, reason: &str) -> Result<(), TestError> {
     node.await_exit(CLIENT_DEADLINE)?;
     ensure_contains(&node.output_text(), &[reason])?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.code() == Some(1), || format!("it ended with {status}"))
+    ensure(status.code() == Some(1), || format!("the node exited with {status}"))
 }
 
 fn expect_cli_failure(cli: &Cli, line: &str, reason: &str) -> Result<(), TestError> {
     let output = run_unchecked(&mut cli.command(&line.split(' ').collect::<Vec<_>>()), CLIENT_DEADLINE)?;
-    ensure(!output.status.success(), || format!("`{line}` has succeeded: {}", output.stdout_text()))?;
+    ensure(!output.status.success(), || format!("`{line}` should have failed: {}", output.stdout_text()))?;
     ensure_contains(&(output.stdout_text() + &output.stderr), &[reason])
 }

@@ -18,7 +18,7 @@ const METRIC_PREFIXES: [&str; 4] = ["kafka_", "thalweg_", "process_", "up"];
 
 pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("these are about Thalweg's metrics".to_owned()));
+        return Err(TestError::Skipped("the dashboard and alerts only apply to Thalweg".to_owned()));
     }
     let bin = external_tools::prometheus()?;
     let metrics = reserve_address(context)?;
@@ -31,12 +31,13 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
 
     let prometheus = start(context, &bin, &metrics)?;
     let dashboard = workspace_root().join("packaging/monitoring/dashboard.json");
-    let dashboard: Value = json("the board", &std::fs::read_to_string(&dashboard).context(dashboard.display())?)?;
+    let dashboard: Value =
+        json("reading the dashboard", &std::fs::read_to_string(&dashboard).context(dashboard.display())?)?;
     let mut queries = BTreeSet::new();
     collect_queries(&dashboard, &mut queries);
-    ensure(queries.len() > 15, || format!("few queries in the board: {queries:?}"))?;
-    let alerts =
-        std::fs::read_to_string(workspace_root().join("packaging/monitoring/alerts.yml")).context("the alerts")?;
+    ensure(queries.len() > 15, || format!("too few queries in the dashboard: {queries:?}"))?;
+    let alerts = std::fs::read_to_string(workspace_root().join("packaging/monitoring/alerts.yml"))
+        .context("reading the alerts")?;
     queries.extend(names(&alerts));
     for query in queries {
         let query = query.replace("$__rate_interval", "1m").replace("$instance", ".*");
@@ -52,7 +53,7 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     let rules = query_prometheus(&prometheus.1, "rules")?.to_string();
     ensure(rules.contains("ThalwegNodeDown") && !rules.contains("\"lastError\":\""), || rules.clone())?;
     let status = prometheus.0.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of Prometheus: {status}"))?;
+    ensure(status.success(), || format!("Prometheus exited with {status}"))?;
     node.stop()
 }
 

@@ -21,7 +21,7 @@ const ILLEGAL_GENERATION: i16 = 22;
 
 const HEADERS_ROW: &str = "nulls_and_headers";
 const IDEMPOTENT: &str = "idempotent";
-const COMMIT_ROW: &str = "a_group_goes_on_where_it_committed";
+const COMMIT_ROW: &str = "group_resumes_from_committed_offset";
 
 /// The result of a row for each client.
 type ClientResults = Vec<(&'static str, Result<(), String>)>;
@@ -55,7 +55,7 @@ impl ProxiedNode {
             let peer = TablePeer::start(family, &self.proxy.address, settings, &context.dir);
             peers.extend(context.peer(family, peer)?);
         }
-        ensure(!peers.is_empty(), || "no client can be had".to_owned())?;
+        ensure(!peers.is_empty(), || "no client is available".to_owned())?;
         Ok(peers)
     }
 
@@ -75,7 +75,7 @@ impl ProxiedNode {
             let threads: Vec<_> = peers.into_iter().map(|peer| scope.spawn(move || run(peer))).collect();
             threads.into_iter().filter_map(|thread| thread.join().ok()).collect::<Vec<_>>()
         });
-        ensure(done.len() == count, || "a peer's thread is lost".to_owned())?;
+        ensure(done.len() == count, || "a peer's thread panicked".to_owned())?;
         let describe = |result| match result {
             Ok(()) => Ok(()),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => Err(reason),
@@ -104,11 +104,11 @@ impl ProxiedNode {
 }
 
 fn expect_row_fails(row: &str, ran: &ClientResults, intended: &[&str]) -> Result<(), TestError> {
-    ensure(!ran.is_empty(), || format!("no client can do {row}"))?;
+    ensure(!ran.is_empty(), || format!("no client supports {row}"))?;
     for (family, result) in ran {
         let Err(reason) = result else { return fail(format!("{row} by {family} passed on a broken broker")) };
         let matches = intended.iter().all(|part| reason.contains(part));
-        ensure(matches, || format!("{row} by {family} failed for another reason than {intended:?}: {reason}"))?;
+        ensure(matches, || format!("{row} by {family} failed for a reason other than {intended:?}: {reason}"))?;
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ pub(super) fn no_fault(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::NoFault)?;
     let mut peers = broken.start_clients(context, CLIENT_FAMILIES, &[])?;
     for row in
-        ["from_an_offset", "acks_of_all", "keys_choose_partitions_as_murmur2_does", HEADERS_ROW, IDEMPOTENT, COMMIT_ROW]
+        ["from_an_offset", "acks_all", "keys_choose_partitions_as_murmur2_does", HEADERS_ROW, IDEMPOTENT, COMMIT_ROW]
     {
         broken.expect_row_passes(row, &mut peers)?;
     }
@@ -126,7 +126,7 @@ pub(super) fn no_fault(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     broken.node.stop()
 }
 
-/// The control for the forgotten producers mutant: responses are also dropped, but retries are deduplicated.
+/// The control for the stripped producer IDs mutant: responses are also dropped, but retries are deduplicated.
 pub(super) fn lost_responses(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::LostResponses)?;
     let mut peers = broken.start_clients(context, CLIENT_FAMILIES, &[])?;
@@ -191,12 +191,7 @@ pub(super) fn lost_batch(context: &ScenarioContext<'_>) -> Result<(), TestError>
 
 pub(super) fn duplicated_batch(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::DuplicatedBatch)?;
-    broken.expect_row_fails(
-        context,
-        "acks_of_all",
-        CLIENT_FAMILIES,
-        &["`send", "line 2: `sent 0 2` where `sent 0 1`"],
-    )?;
+    broken.expect_row_fails(context, "acks_all", CLIENT_FAMILIES, &["`send", "line 2: `sent 0 2` where `sent 0 1`"])?;
     broken.node.stop()
 }
 
@@ -223,8 +218,8 @@ pub(super) fn stale_generation(context: &ScenarioContext<'_>) -> Result<(), Test
     match generation(&broken) {
         Err(TestError::Failed(reason))
             if reason.contains("a commit of generation 1 in generation 2 is answered with 0") => {}
-        Err(error) => return Err(error.context("it was caught for another reason")),
-        Ok(()) => return fail("a commit of an older generation passed for the current one's"),
+        Err(error) => return Err(error.context("the fault was caught for the wrong reason")),
+        Ok(()) => return fail("the stale generation was not detected"),
     }
     broken.node.stop()
 }
@@ -240,7 +235,9 @@ fn generation(broken: &ProxiedNode) -> Result<(), TestError> {
     };
     let first = join(&mut stream, "")?;
     let second = join(&mut stream, &first.1)?;
-    ensure((first.0, second.0) == (1, 2), || format!("generations {} and {}", first.0, second.0))?;
+    ensure((first.0, second.0) == (1, 2), || {
+        format!("expected generations 1 and 2, got {} and {}", first.0, second.0)
+    })?;
     // Group, generation and member ID. A commit adds the retention time, one topic with one partition, offset 5 and no
     // metadata.
     let mut member = text("generations");
@@ -306,6 +303,6 @@ fn join(stream: &mut TcpStream, member: &str) -> Result<(i32, String), TestError
 fn send_request(stream: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, TestError> {
     stream.write_all(&wire::frame(key, version, 3, body)).context(format!("sending API {key}"))?;
     let frame = wire::read_frame(stream).context(format!("API {key}"))?;
-    ensure(frame.len() >= 6, || format!("API {key}: an answer of {} bytes", frame.len()))?;
+    ensure(frame.len() >= 6, || format!("API {key}: the response has only {} bytes", frame.len()))?;
     Ok(frame[4..].to_vec())
 }

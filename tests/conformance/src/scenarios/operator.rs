@@ -12,7 +12,7 @@ use std::process::Command;
 /// Skips the scenario when Kafka is under test, because it only applies to Thalweg.
 fn skip_unless_thalweg(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     match context.harness.target {
-        BrokerKind::Kafka => Err(TestError::Skipped("this is about Thalweg's own program".to_owned())),
+        BrokerKind::Kafka => Err(TestError::Skipped("this scenario only applies to Thalweg".to_owned())),
         BrokerKind::Thalweg => Ok(()),
     }
 }
@@ -30,7 +30,7 @@ pub(super) fn consume_follow_times_out(context: &ScenarioContext<'_>) -> Result<
     let cli = Cli::for_node(context, &node)?;
     cli.run_with_stdin(&["produce", "rides"], &write_one_line_file(context, "only")?)?;
     let output = cli.stdout(&["consume", "rides", "--follow", "--timeout", "1"])?;
-    ensure(output == "only\n", || format!("a follower said {output:?}"))?;
+    ensure(output == "only\n", || format!("`consume --follow` printed {output:?}"))?;
     node.stop()?;
     // The time that a member takes to join does not count toward the timeout.
     let node = context.plan()?.with("group.initial.rebalance.delay.ms", "3000").start(context)?;
@@ -38,7 +38,7 @@ pub(super) fn consume_follow_times_out(context: &ScenarioContext<'_>) -> Result<
     cli.run_with_stdin(&["produce", "walks"], &write_one_line_file(context, "only")?)?;
     let output =
         cli.stdout(&["consume", "walks", "--follow", "--timeout", "2", "--group", "g", "--from", "earliest"])?;
-    ensure(output == "only\n", || format!("a member said {output:?}"))?;
+    ensure(output == "only\n", || format!("a group member printed {output:?}"))?;
     node.stop()
 }
 
@@ -56,14 +56,14 @@ pub(super) fn demo_hints_are_runnable(context: &ScenarioContext<'_>) -> Result<(
     demo.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(()))?;
     let output = demo.output_text();
     let hints: Vec<&str> = output.lines().filter(|line| line.starts_with("  ")).map(str::trim).collect();
-    ensure(hints.len() >= 3, || format!("few hints in: {output}"))?;
+    ensure(hints.len() >= 3, || format!("too few hints in: {output}"))?;
     for hint in hints {
         let output = run(Command::new("sh").args(["-c", hint]).current_dir("/"), CLIENT_DEADLINE)?.stdout_text();
         let lines = if hint.contains("consume") || hint.contains("kcat") { 5 } else { 0 };
         ensure(output.lines().count() >= lines, || format!("`{hint}` prints: {output}"))?;
     }
     let status = demo.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the demo's end: {status}"))
+    ensure(status.success(), || format!("the demo exited with {status}"))
 }
 
 /// Regression test: the demo's records had timestamps from weeks ago, and the next retention check deleted them.
@@ -78,7 +78,7 @@ pub(super) fn demo_records_survive_retention(context: &ScenarioContext<'_>) -> R
         cli.run_with_stdin(&["produce", "witness"], &write_one_line_file(context, "old at once")?)?;
         let until = now() + CLIENT_DEADLINE;
         while !cli.stdout(&["consume", "witness"])?.is_empty() {
-            ensure(now() < until, || "a record that is too old is never deleted".to_owned())?;
+            ensure(now() < until, || "an expired record was not deleted".to_owned())?;
         }
     }
     let left = cli.stdout(&["consume", "rides"])?.lines().count();
@@ -93,9 +93,9 @@ pub(super) fn warns_about_no_op_configs(context: &ScenarioContext<'_>) -> Result
     let cli = Cli::for_node(context, &node)?;
     cli.stdout(&["topic", "create", "rides"])?;
     for (words, expected) in [
-        (&["--topic", "rides", "preallocate=true"][..], "preallocate is not honoured yet"),
+        (&["--topic", "rides", "preallocate=true"][..], "preallocate is not implemented yet"),
         (&["--topic", "rides", "retention.ms=100000"], ""),
-        (&["--broker", "default", "log.cleaner.threads=2"], "log.cleaner.threads is not honoured yet"),
+        (&["--broker", "default", "log.cleaner.threads=2"], "log.cleaner.threads is not implemented yet"),
     ] {
         let output = run(&mut cli.command(&[&["config", "set"], words].concat()), CLIENT_DEADLINE)?.stderr;
         ensure(output.contains(expected) && output.is_empty() == expected.is_empty(), || {
@@ -112,7 +112,7 @@ pub(super) fn single_node_opens_one_port(context: &ScenarioContext<'_>) -> Resul
     let before = context.plan()?.use_config_file();
     before.format(context, &[])?;
     let node = before.start(context)?;
-    ensure(node_port_count(&node)? == 2, || "a node with a listener for its controller opens two ports".to_owned())?;
+    ensure(node_port_count(&node)? == 2, || "a node with a controller listener should open two ports".to_owned())?;
     node.stop()?;
     let exe = binary(context)?;
     for data in [before.data.clone(), context.path("new")] {
@@ -175,7 +175,7 @@ impl CustomArgsNode {
 
     fn stop(self) -> Result<(), TestError> {
         let status = self.process.terminate(CLIENT_DEADLINE)?;
-        ensure(status.success(), || format!("the end of a node: {status}"))
+        ensure(status.success(), || format!("a node exited with {status}"))
     }
 }
 
@@ -187,10 +187,12 @@ pub(super) fn wrong_advertised_address(context: &ScenarioContext<'_>) -> Result<
     let line = write_one_line_file(context, "x")?;
     for words in [&["topic", "create", "rides"][..], &["produce", "rides", &line.display().to_string()]] {
         let output = run_unchecked(&mut cli.command(words), CLIENT_DEADLINE)?;
-        ensure(!output.status.success(), || format!("{words:?} reached nowhere"))?;
-        let parts = [&*node.address, "broker 1 is at nowhere.invalid:9092", "set advertised.listeners"];
+        ensure(!output.status.success(), || format!("{words:?} succeeded despite the wrong advertised address"))?;
+        let parts = [&*node.address, "broker 1 advertises nowhere.invalid:9092", "set advertised.listeners"];
         ensure_contains(&output.stderr, &parts)?;
-        ensure(!output.stderr.contains("within"), || format!("it was tried until the time was up: {}", output.stderr))?;
+        ensure(!output.stderr.contains("within"), || {
+            format!("the command retried until it timed out: {}", output.stderr)
+        })?;
     }
     node.stop()
 }
@@ -246,15 +248,15 @@ pub(super) fn changes_are_logged(context: &ScenarioContext<'_>) -> Result<(), Te
     let cli = Cli::for_node(context, &node)?;
     let line = write_one_line_file(context, "old at once")?;
     for (words, expected) in [
-        (&["topic", "create", "rides", "--partitions", "2"][..], "topic rides is made, with 2 partitions"),
-        (&["topic", "alter", "rides", "--partitions", "3"], "topic rides has 3 partitions now"),
-        (&["config", "set", "--topic", "rides", "retention.ms=1"], "retention.ms of topic rides is set to 1"),
+        (&["topic", "create", "rides", "--partitions", "2"][..], "created topic rides with 2 partitions"),
+        (&["topic", "alter", "rides", "--partitions", "3"], "increased topic rides to 3 partitions"),
+        (&["config", "set", "--topic", "rides", "retention.ms=1"], "set retention.ms of topic rides to 1"),
         (
             &["config", "set", "--broker-loggers", "1", "thalweg_network=DEBUG"],
-            "the log level of thalweg_network is DEBUG now",
+            "set the log level of thalweg_network to DEBUG",
         ),
-        (&["produce", "rides", &line.display().to_string()], "old records are deleted"),
-        (&["topic", "delete", "rides"], "topic rides is deleted"),
+        (&["produce", "rides", &line.display().to_string()], "deleted old segments due to retention"),
+        (&["topic", "delete", "rides"], "deleted topic rides"),
     ] {
         cli.stdout(words)?;
         // Retention is time-based, so its log line names no client.

@@ -15,7 +15,7 @@ const ALICE: &str = "alice:ali";
 const CLIENT_HOST: &str = "127.0.0.2";
 const OTHER_HOST: &str = "127.0.0.3";
 
-/// A node with an authorizer, the topics `expected_records` and `fares`, and all HTTP services.
+/// A node with an authorizer, the topics `rides` and `fares`, and all HTTP services.
 struct Node {
     binary_path: PathBuf,
     process: ChildProcess,
@@ -41,7 +41,7 @@ impl Node {
         let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
         let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
             org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
-        std::fs::write(context.path("admin.properties"), login).context("the client's configuration")?;
+        std::fs::write(context.path("admin.properties"), login).context("writing the client configuration")?;
         let node = Node { binary_path, process, bootstrap, dir: context.dir.clone(), registry, proxy, sql };
         node.admin("topic create rides fares")?;
         Ok(node)
@@ -87,7 +87,7 @@ impl Node {
     fn stop_and_check_audit_log(self, denials: &[&[&str]]) -> Result<(), TestError> {
         let status = self.process.terminate(CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("the node exited with {status}"))?;
-        let audit = std::fs::read_to_string(self.dir.join("audit.log")).context("the audit log")?;
+        let audit = std::fs::read_to_string(self.dir.join("audit.log")).context("reading the audit log")?;
         denials.iter().try_for_each(|words| {
             let matches = |line: &str| words.iter().chain(&["\"allowed\":false"]).all(|word| line.contains(word));
             ensure(audit.lines().any(matches), || format!("the audit log has no denial with {words:?}: {audit}"))
@@ -190,7 +190,7 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
         &records,
         &json!({ "value": { "type": "STRING", "data": "x" } }),
     )?;
-    ensure(forged.contains("403"), || format!("alice wrote to the statements: {forged}"))?;
+    ensure(forged.contains("403"), || format!("alice wrote to the SQL statements topic: {forged}"))?;
 
     let await_state = |state: &str| {
         let has_state = || Ok(node.sql(200, ALICE, "SHOW QUERIES;")?.contains(state).then_some(()));
@@ -228,6 +228,6 @@ pub(super) fn topic_options_apply(context: &ScenarioContext<'_>) -> Result<(), T
     }
     node.sql(200, ADMIN, &declare("new", "PARTITIONS=2, REPLICAS=1, RETENTION_MS=123456"))?;
     let described = node.admin("topic describe new")?;
-    ensure(described.contains("123456"), || format!("the topic lacks its retention: {described}"))?;
+    ensure(described.contains("123456"), || format!("the topic does not have the requested retention: {described}"))?;
     node.stop_and_check_audit_log(&[])
 }

@@ -1,4 +1,4 @@
-//! Tests `thalweg produce`, `consume`, `topic offsets`, `trim` and `check_bench` against Kafka and Thalweg.
+//! Tests `thalweg produce`, `consume`, `topic offsets`, `trim` and `bench` against Kafka and Thalweg.
 
 use super::commands::{Cli, ensure_contains};
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -15,7 +15,7 @@ const RECORDS: &str = r#"{"topic":"one","partition":0,"offset":0,"timestamp":170
 
 pub(super) fn check_record_commands(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
     round_trip(context, cli).context("records as JSON")?;
-    check_start_positions(context, cli).context("places in topics")?;
+    check_start_positions(context, cli).context("start positions")?;
     groups(context, cli).context("consuming as a group")?;
     check_bench(cli).context("bench")
 }
@@ -39,7 +39,7 @@ fn round_trip(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError>
     let copy = |topic: &str, from: &PathBuf| cli.run_with_stdin(&["produce", topic, "-i", "json", "-p", "same"], from);
     copy("one", &file(context, "one.json", RECORDS)?)?;
     let first = back("one")?;
-    ensure(sorted_lines(&first) == sorted_lines(RECORDS), || format!("other records came back: {first}"))?;
+    ensure(sorted_lines(&first) == sorted_lines(RECORDS), || format!("consumed unexpected records: {first}"))?;
     copy("two", &file(context, "two.json", &first)?)?;
     let second = back("two")?;
     ensure(sorted_lines(&second) == sorted_lines(&first.replace("\"one\"", "\"two\"")), || {
@@ -47,7 +47,7 @@ fn round_trip(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError>
     })?;
     let slip = file(context, "slip.json", "{\"value\":\"a\"}\n{\"valeu\":\"a\"}\n")?;
     let rejected = run_unchecked(cli.command(&["produce", "two", "-i", "json"]).arg(&slip), CLIENT_DEADLINE)?;
-    ensure(!rejected.status.success(), || "a slip is sent".to_owned())?;
+    ensure(!rejected.status.success(), || "producing malformed input succeeded".to_owned())?;
     ensure_contains(&rejected.stderr, &["line 2", "`value`"])
 }
 
@@ -61,7 +61,7 @@ fn check_start_positions(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(),
     cli.run_with_stdin(&["produce", "days", "-i", "json", "-H", "source=meter"], &file(context, "days.json", &days)?)?;
     for (from, first) in [("7", 7), ("-2", 8), ("@1700345600000", 4), ("2023-11-18T22:13:20Z", 4), ("30000d", 0)] {
         let read = cli.stdout(&["consume", "days", "--from", from, "-n", "1", "-H"])?;
-        ensure(read == format!("source=meter\tday {first}\n"), || format!("--from {from} begins with {read:?}"))?;
+        ensure(read == format!("source=meter\tday {first}\n"), || format!("--from {from} starts with {read:?}"))?;
     }
     let both = cli.stdout(&["consume", "d.*s", "one", "--format", "%t\\n"])?;
     ensure(both.matches("days").count() == 10 && both.matches("one").count() == 4, || format!("two topics: {both}"))?;
@@ -97,8 +97,8 @@ fn groups(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
     send(0)?;
     let consume_in_group = |more: &[&str]| cli.stdout(&[&["consume", "turns", "-g", "turns"], more].concat());
     let read = [consume_in_group(&["-n", "1"])?, consume_in_group(&["-n", "1"])?, consume_in_group(&[])?].concat();
-    ensure(sorted_lines(&read) == ["0", "1", "2", "3"], || format!("in turns they read {read:?}"))?;
-    ensure(consume_in_group(&[])?.is_empty(), || "the group reads records again".to_owned())?;
+    ensure(sorted_lines(&read) == ["0", "1", "2", "3"], || format!("successive group members read {read:?}"))?;
+    ensure(consume_in_group(&[])?.is_empty(), || "the group reread records".to_owned())?;
     let follow = |name: &str| {
         let mut command = cli.command(&["consume", "turns", "-g", "turns", "-F", "--format", "%p %s\\n", "-v"]);
         ChildProcess::start(&mut command, &context.path(name))
@@ -122,12 +122,14 @@ fn groups(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
     };
     let all_consumed = || Ok((8..12).all(|value| has(&first, value) || has(&second, value)).then_some(()));
     conformance::process::poll_until(CLIENT_DEADLINE, || "records are missing".to_owned(), all_consumed)?;
-    ensure((8..12).all(|value| has(&first, value) != has(&second, value)), || "both read the same record".to_owned())?;
+    ensure((8..12).all(|value| has(&first, value) != has(&second, value)), || {
+        "each record should be read by exactly one member".to_owned()
+    })?;
     for member in [first, second] {
         let status = member.terminate_with(Signal::INT, CLIENT_DEADLINE)?;
-        ensure(status.success(), || format!("a member's end: {status}"))?;
+        ensure(status.success(), || format!("a member exited with {status}"))?;
     }
-    ensure(consume_in_group(&[])?.is_empty(), || "what was printed is not committed at the end".to_owned())
+    ensure(consume_in_group(&[])?.is_empty(), || "the printed records were not committed on exit".to_owned())
 }
 
 fn check_bench(cli: &Cli) -> Result<(), TestError> {
@@ -137,7 +139,7 @@ fn check_bench(cli: &Cli) -> Result<(), TestError> {
     ensure_contains(&cli.stdout(&["bench", "consume", "load"])?, &["3,000 records, 293.0 KiB in "])?;
     ensure_contains(
         &cli.stdout(&["bench", "latency", "load", "-n", "20"])?,
-        &["20 records", "from producer to consumer in ms: 50% "],
+        &["20 records", "end-to-end latency in ms: 50% "],
     )
 }
 
@@ -150,7 +152,7 @@ pub(super) fn check_read_only_commands(cli: &Cli) -> Result<(), TestError> {
         (&["cluster", "log-dirs"][..], &["online", "FREE"][..]),
         (&["cluster", "quorum"], &["leader 1", "LAST FETCH"]),
         (&["cluster", "features"], &["metadata.version"]),
-        (&["cluster", "features", "--release", "4.4"], &["every feature has that level already"]),
+        (&["cluster", "features", "--release", "4.4"], &["all features are already at the requested level"]),
         (&["cluster", "api-versions"], &["broker 1", "Produce", "ApiVersions"]),
         (&["--brokers", &cli.address, "topic", "ls", "--json"], &[]),
     ] {

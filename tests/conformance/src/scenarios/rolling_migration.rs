@@ -69,7 +69,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
     }
 
     fn take_node(&mut self, id: usize) -> Result<Node, TestError> {
-        self.nodes[id - 1].take().ok_or_else(|| TestError::Failed(format!("node {id} does not run")))
+        self.nodes[id - 1].take().ok_or_else(|| TestError::Failed(format!("node {id} is not running")))
     }
 
     /// Follows the instructions of `thalweg migrate` for `count` nodes.
@@ -94,12 +94,12 @@ impl<'s, 'r> Cluster<'s, 'r> {
             let back = format!("node {id} runs ");
             leading.await_line(CLIENT_DEADLINE, |line| line.starts_with(&back).then_some(()))?;
             done.insert(id);
-            self.report_pauses(&format!("node {id} goes on as {kind:?}"))?;
+            self.report_pauses(&format!("node {id} restarted as {kind:?}"))?;
         }
         if self.plans.iter().all(|plan| plan.kind == kind) {
             leading.await_exit(CLIENT_DEADLINE)?;
             ensure(leading.output_text().contains("all 3 nodes run "), || {
-                format!("it ended with {}", leading.output_text())
+                format!("unexpected output from `thalweg migrate`: {}", leading.output_text())
             })?;
         }
         leading.kill()
@@ -112,8 +112,8 @@ impl<'s, 'r> Cluster<'s, 'r> {
             self.take_node(id)?.stop()?;
             self.restart_as(id, kind)?;
             let is_healthy = || Ok(cli.stdout(&["cluster", "health"]).ok());
-            poll_until(CLIENT_DEADLINE, || format!("node {id} does not catch up"), is_healthy)?;
-            self.report_pauses(&format!("node {id} is restarted as {kind:?}"))?;
+            poll_until(CLIENT_DEADLINE, || format!("node {id} did not catch up"), is_healthy)?;
+            self.report_pauses(&format!("node {id} restarted as {kind:?}"))?;
         }
         Ok(())
     }
@@ -145,7 +145,7 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
     }
     let state = context.path("streams-state").display().to_string();
     context.java(|java| java.peer(&["bystanders-start", &cli.address, PARTITIONS, RECORDS, &state]))?;
-    cluster.report_pauses("the clients have begun")?;
+    cluster.report_pauses("the clients have started")?;
     if kills.is_some() {
         cluster.restart_all(&cli)?;
         cluster.follow_migration_steps(&cli, &[], BrokerKind::Thalweg, first.len())?;
@@ -165,7 +165,7 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
         // Vary the number of records, so that the next kill occurs at a different point of the node's recovery.
         cluster.await_client_progress(&(1 + 37 * (kill % 7)).to_string())?;
         cli.stdout(&["topic", "list"])?;
-        println!("kill {kill}: node {id} goes on as {kind:?}");
+        println!("kill {kill}: node {id} restarted as {kind:?}");
     }
     let output = context.java(|java| java.peer(&["bystanders-finish", TIMEOUT_SECONDS]))?;
     context.report_measurement(output.trim());

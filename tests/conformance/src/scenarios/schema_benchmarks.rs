@@ -49,7 +49,7 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     }
     let lookup_us = (cpu_seconds(node.pid())? - before) * 1e6 / LOOKUP_COUNT as f64;
     context.report_measurement(&format!(
-        "{SCHEMAS} schemas are read in {read} ms, the start of a process included; a look-up by id takes {lookup_us:.1} us of CPU"
+        "{SCHEMAS} schemas loaded in {read} ms, including process startup; a lookup by ID takes {lookup_us:.1} us of CPU"
     ));
 
     let value = format!("{{\"city\":\"lagos\",\"km\":7,\"note\":\"{}\"}}", "x".repeat(66));
@@ -67,14 +67,14 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     let by_http = cpu_seconds(node.pid())? - before;
     let rate = |seconds: f64| RECORDS as f64 / seconds / 1e3;
     context.report_measurement(&format!(
-        "thousand records of 100 B for each second of CPU, client and node together: {:.0} over HTTP, {:.0} by `thalweg produce`, \
-         {:.2} of it",
+        "thousands of 100 B records per CPU second, client and node combined: {:.0} over HTTP, {:.0} with `thalweg \
+         produce`, ratio {:.2}",
         rate(by_http),
         rate(by_client),
         by_client / by_http
     ));
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))
+    ensure(status.success(), || format!("the node exited with {status}"))
 }
 
 /// Generates schemas in the format of `thalweg schema export`, each with its own subject and ten fields.
@@ -86,7 +86,8 @@ fn schemas() -> String {
         let fields: Vec<String> = (0..10).map(field).collect();
         let schema = format!(r#"{{\"type\":\"record\",\"name\":\"R\",\"fields\":[{}]}}"#, fields.join(","));
         let start = format!(r#"{{"subject":"topic-{number}-value","version":1,"id":{number},"#);
-        writeln!(lines, r#"{start}"schemaType":"AVRO","schema":"{schema}"}}"#).expect("a String takes all");
+        writeln!(lines, r#"{start}"schemaType":"AVRO","schema":"{schema}"}}"#)
+            .expect("writing to a string cannot fail");
     }
     lines
 }
@@ -124,7 +125,7 @@ impl Client {
         loop {
             let at = response.len();
             if stream.read_line(&mut response).context(line)? == 0 {
-                return Err(TestError::Failed(format!("{line}: the connection ended")));
+                return Err(TestError::Failed(format!("{line}: the connection was closed")));
             }
             let field = response[at..].trim_end().to_ascii_lowercase();
             if field.is_empty() {

@@ -51,15 +51,15 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
         }
         Ok::<_, TestError>(assigned_ids)
     })?;
-    ensure(assigned_ids.len() == count, || format!("{} of {count} schemas have an id", assigned_ids.len()))?;
+    ensure(assigned_ids.len() == count, || format!("{} of {count} schemas have an ID", assigned_ids.len()))?;
     let by_id: BTreeMap<i64, usize> = assigned_ids.iter().map(|(number, id)| (*id, *number)).collect();
-    ensure(by_id.len() == count, || format!("{count} schemas have {} ids", by_id.len()))?;
+    ensure(by_id.len() == count, || format!("{count} schemas have {} distinct IDs", by_id.len()))?;
     for registry in &registries[..NODES - 1] {
         let mut client = Client::new(registry)?;
         for (id, number) in &by_id {
             let response = client.request(&format!("GET /schemas/ids/{id}/schema HTTP/1.1"), "", "")?;
             ensure(response == schema(*number), || {
-                format!("id {id} is of schema {number}, and {registry} has {response}")
+                format!("ID {id} belongs to schema {number}, but {registry} returned {response}")
             })?;
         }
     }

@@ -94,7 +94,9 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
             "produce {topic} --value-schema {topic}-value <<'END'\n{{\"city\":\"thalweg\",\"km\":7}}\nEND"
         ))?;
         let ours = thalweg(&format!("consume {topic} --decode"))?;
-        ensure(ours.lines().eq(expected_records(&clients, &topic)), || format!("of {topic} we read {ours}"))?;
+        ensure(ours.lines().eq(expected_records(&clients, &topic)), || {
+            format!("unexpected records in {topic}: {ours}")
+        })?;
         let stored = thalweg(&format!("consume {topic} -o json"))?;
         let stored: Result<String, TestError> =
             stored.lines().map(|line| Ok(format!("{topic} {}\n", value_hex(line)?))).collect();
@@ -103,15 +105,15 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
     for client in &clients {
         let (input, topics) = (context.path(client.name), client.topics());
         let all: String = topics.iter().map(|topic| lines[topic].as_str()).collect();
-        std::fs::write(&input, all).context("writing what is read")?;
-        let input = File::open(&input).context("opening what is read")?;
+        std::fs::write(&input, all).context("writing the consumed records")?;
+        let input = File::open(&input).context("opening the consumed records")?;
         let output = run(client.command(&registry).arg("decode").stdin(input), CLIENT_DEADLINE);
         let output = output.context(format!("{} reads", client.name))?.stdout_text();
         let expected: Vec<String> = topics.iter().flat_map(|topic| expected_records(&clients, topic)).collect();
         ensure(output.lines().eq(expected.iter()), || format!("{} reads {output}", client.name))?;
     }
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))
+    ensure(status.success(), || format!("the node exited with {status}"))
 }
 
 /// Returns the expected records of a topic, in write order.
@@ -123,7 +125,7 @@ fn expected_records(clients: &[Client], topic: &str) -> Vec<String> {
 
 /// Returns the hex-encoded value of a record printed by `consume -o json`.
 fn value_hex(line: &str) -> Result<String, TestError> {
-    let record: Value = serde_json::from_str(line).map_err(std::io::Error::from).context("a record as JSON")?;
+    let record: Value = serde_json::from_str(line).map_err(std::io::Error::from).context("parsing a record as JSON")?;
     match (&record["value"], &record["value"]["hex"]) {
         (Value::String(text), _) => Ok(text.bytes().map(|byte| format!("{byte:02x}")).collect()),
         (_, Value::String(hex)) => Ok(hex.clone()),
@@ -157,10 +159,10 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
             .map(|output| output.stdout_text())
     };
     let theirs = FORMATS.map(|format| format!("theirs-{format}"));
-    peer("write", &theirs).context("Python writes")?;
+    peer("write", &theirs).context("producing with Python")?;
     for topic in &theirs {
         let read = thalweg(&format!("consume {topic} --decode"))?;
-        ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || format!("of {topic} we read {read}"))?;
+        ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || format!("unexpected records in {topic}: {read}"))?;
     }
     let ours = FORMATS.map(|format| format!("ours-{format}"));
     for (format, topic) in FORMATS.iter().zip(&ours) {
@@ -168,17 +170,17 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
             "produce {topic} --value-schema theirs-{format}-value <<'END'\n{{\"city\":\"oslo\",\"km\":9}}\nEND"
         ))?;
     }
-    let read = peer("read", &ours).context("Python reads")?;
-    ensure(read == "{\"city\": \"oslo\", \"km\": 9}\n".repeat(3), || format!("Python reads {read}"))?;
+    let read = peer("read", &ours).context("consuming with Python")?;
+    ensure(read == "{\"city\": \"oslo\", \"km\": 9}\n".repeat(3), || format!("Python consumed {read}"))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))
+    ensure(status.success(), || format!("the node exited with {status}"))
 }
 
 /// A topic with schema validation accepts records that reference one of its schemas, even a just-registered one, and
 /// explains why it rejects others.
 pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka knows no schemas".to_owned()));
+        return Err(TestError::Skipped("Apache Kafka has no schema validation".to_owned()));
     }
     let (exe, python) = (binary(context)?, external_tools::python()?);
     let registry = super::metrics::reserve_address(context)?;
@@ -196,7 +198,7 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
     };
     well("topic create rides-avro other-avro -c confluent.value.schema.validation=true")?;
     let rejected = thalweg("produce rides-avro <<'END'\nplain\nEND")?;
-    let is_reported = !rejected.status.success() && rejected.stderr.contains("names no schema");
+    let is_reported = !rejected.status.success() && rejected.stderr.contains("has no schema ID");
     ensure(is_reported, || format!("a record without a schema: {}; {}", rejected.status, rejected.stderr))?;
     let mut peer = Command::new(&python);
     peer.arg(external_tools::manifests_dir().join("python_schemas.py")).args([
@@ -204,7 +206,7 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
         "write",
         &address,
     ]);
-    run(peer.args(["rides-avro", "other-avro"]), CLIENT_DEADLINE).context("Python writes")?;
+    run(peer.args(["rides-avro", "other-avro"]), CLIENT_DEADLINE).context("producing with Python")?;
     // A schema from another topic's subject is not valid for this topic.
     let ride = r#"{"city":"oslo","km":9}"#;
     well(&format!(
@@ -212,12 +214,15 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
         r#"{"type":"record","name":"Ride","fields":[{"name":"city","type":"string"},{"name":"km","type":"long"}]}"#
     ))?;
     let rejected = thalweg(&format!("produce rides-avro --value-schema strange-value <<'END'\n{ride}\nEND"))?;
-    let is_reported = !rejected.status.success() && rejected.stderr.contains("which subject rides-avro-value lacks");
-    ensure(is_reported, || format!("a record with a strange schema: {}; {}", rejected.status, rejected.stderr))?;
+    let is_reported = !rejected.status.success()
+        && rejected.stderr.contains("which is not registered under subject rides-avro-value");
+    ensure(is_reported, || {
+        format!("a record with another subject's schema: {}; {}", rejected.status, rejected.stderr)
+    })?;
     let read = well("consume rides-avro --decode")?;
-    ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || format!("the topic holds {read}"))?;
+    ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || format!("the topic contains {read}"))?;
     let described = well("topic describe rides-avro")?;
     ensure(described.contains("values are AVRO: id 1, version 1 of rides-avro-value"), || described)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the node: {status}"))
+    ensure(status.success(), || format!("the node exited with {status}"))
 }

@@ -71,7 +71,7 @@ impl ShareGroupTools<'_> {
     /// Repeats the tool until an output line ends with the words in `row`.
     fn await_row(&mut self, args: &[&str], row: &[&str]) -> Result<(), TestError> {
         let last = std::cell::RefCell::new(String::new());
-        let missing = || format!("{args:?} prints no {row:?}:\n{}", last.borrow());
+        let missing = || format!("{args:?} did not print {row:?}:\n{}", last.borrow());
         poll_until(DEADLINE, missing, || {
             last.replace(self.run_tool(args)?);
             Ok(last.borrow().lines().any(|line| words(line).ends_with(row)).then_some(()))

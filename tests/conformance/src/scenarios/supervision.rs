@@ -134,7 +134,7 @@ pub(super) fn services_restart_and_exit_with_node(context: &ScenarioContext<'_>)
     let node = Node::start(context, "num.partitions=1")?;
     let children = [node.await_up("services", 0)?.0, node.await_up("sql", 0)?.0];
     let status = node.process.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success() && !children.into_iter().any(is_running), || format!("the node ended with {status}"))
+    ensure(status.success() && !children.into_iter().any(is_running), || format!("the node exited with {status}"))
 }
 
 pub(super) fn memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -157,8 +157,8 @@ pub(super) fn memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestErro
 }
 
 pub(super) fn invalid_service_configs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let occupied = std::net::TcpListener::bind("127.0.0.1:0").context("a port")?;
-    let occupied = format!("thalweg.rest.proxy.listen={}", occupied.local_addr().context("a port")?);
+    let occupied = std::net::TcpListener::bind("127.0.0.1:0").context("binding a port")?;
+    let occupied = format!("thalweg.rest.proxy.listen={}", occupied.local_addr().context("binding a port")?);
     for (configs, message) in [
         (&[&*occupied][..], "cannot listen on"),
         (&["thalweg.console.listen=0.0.0.0:0"], "without authentication"),
@@ -175,11 +175,11 @@ pub(super) fn invalid_service_configs(context: &ScenarioContext<'_>) -> Result<(
 /// Starts a Postgres session. Returns `None` if the server has too many.
 fn postgres_session(address: &str) -> Result<Option<TcpStream>, TestError> {
     let mut stream = conformance::wire::connect(address)?;
-    stream.write_all(b"\0\0\0\x10\0\x03\0\0user\0a\0\0").context("the startup message")?;
+    stream.write_all(b"\0\0\0\x10\0\x03\0\0user\0a\0\0").context("sending the startup message")?;
     let mut response = Vec::new();
     while !response.ends_with(b"Z\0\0\0\x05I") {
         let mut byte = [0];
-        if stream.read(&mut byte).context("the startup response")? == 0 {
+        if stream.read(&mut byte).context("reading the startup response")? == 0 {
             let text = String::from_utf8_lossy(&response);
             return ensure(text.contains("53300"), || format!("the session failed: {text}")).map(|()| None);
         }
@@ -195,7 +195,7 @@ pub(super) fn postgres_sessions(context: &ScenarioContext<'_>) -> Result<(), Tes
     let message = [&b"Q"[..], &(query.len() as u32 + 4).to_be_bytes(), query].concat();
     let mut sessions = Vec::new();
     while let Some(mut session) = postgres_session(&address)?.filter(|_| sessions.len() <= 50) {
-        session.write_all(&message).context("a query")?;
+        session.write_all(&message).context("sending a query")?;
         sessions.push(session);
     }
     ensure(sessions.len() == 50, || format!("one address got {} sessions", sessions.len()))?;

@@ -32,7 +32,7 @@ pub(super) fn run_all_rows(context: &ScenarioContext<'_>) -> Result<(), TestErro
     if let Ok(nodes) = std::env::var("THALWEG_CONFORMANCE_NODES") {
         return run_on_cluster(
             context,
-            nodes.parse().map_err(|_| TestError::Failed(format!("{nodes} is no number of nodes")))?,
+            nodes.parse().map_err(|_| TestError::Failed(format!("{nodes} is not a valid node count")))?,
         );
     }
     let plan = plan(context.plan()?);
@@ -62,7 +62,7 @@ fn run_on_cluster(context: &ScenarioContext<'_>, nodes: usize) -> Result<(), Tes
     };
     let plans: Result<Vec<Plan>, TestError> = (0..nodes).map(|_| context.plan().map(plan).map(replicated)).collect();
     let (plans, running) = Plan::start_cluster(plans?, context)?;
-    let [first, others @ ..] = &plans[..] else { return fail("a cluster has at least one node") };
+    let [first, others @ ..] = &plans[..] else { return fail("a cluster needs at least one node") };
     let site = TargetNodes { data: first.data.clone(), other_addresses: others.iter().map(Plan::address).collect() };
     check_outcomes(context, &collect_outcomes(context, first.kind, &first.address(), &site)?)?;
     running.into_iter().try_for_each(ChildProcess::kill)
@@ -72,7 +72,7 @@ fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &Outcomes) -> Result<
     let count =
         |predicate: fn(&RowOutcome) -> bool| outcomes.iter().filter(|(_, _, outcome)| predicate(outcome)).count();
     context.report_measurement(&format!(
-        "{} rows by clients as expected, {} beyond a client, {} of an API that is not served",
+        "{} client rows matched, {} unsupported by the client, {} need an unsupported API",
         count(|outcome| matches!(outcome, RowOutcome::Matched)),
         count(|outcome| matches!(outcome, RowOutcome::UnsupportedByClient(_))),
         count(|outcome| matches!(outcome, RowOutcome::UnsupportedByBroker)),
@@ -118,7 +118,7 @@ pub(crate) fn collect_outcomes(
     for family in CLIENT_FAMILIES.iter().chain(EXTRA_FAMILIES) {
         peers.extend(context.peer(family, TablePeer::start(family, address, &[], &dir))?);
     }
-    ensure(!peers.is_empty(), || "no client can be had".to_owned())?;
+    ensure(!peers.is_empty(), || "no client is available".to_owned())?;
     let writers: Vec<&'static str> = peers.iter().map(|peer| peer.family).collect();
     let mut outcomes = run_concurrently(&mut peers, |peer| {
         let mine = rows.iter().filter(|row| row.applies_to(peer.family));

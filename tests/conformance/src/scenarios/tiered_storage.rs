@@ -71,7 +71,7 @@ pub(super) fn with_azure(context: &ScenarioContext<'_>) -> Result<(), TestError>
     ]);
     let azure =
         ChildProcess::start(command.arg("--location").arg(context.path("azurite")), &context.path("azurite.log"))?;
-    await_port(port.parse().map_err(|_| TestError::Failed("a port is a number".to_owned()))?)?;
+    await_port(port.parse().map_err(|_| TestError::Failed("the port is not a number".to_owned()))?)?;
     let url = format!("http://127.0.0.1:{port}/{AZURITE_ACCOUNT}");
     let request = |action: &str| {
         let mut command = Command::new(external_tools::system_python()?);
@@ -99,7 +99,7 @@ pub(super) fn with_azure(context: &ScenarioContext<'_>) -> Result<(), TestError>
 
 fn skip_unless_thalweg(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     match context.harness.target {
-        BrokerKind::Kafka => Err(TestError::Skipped("Apache Kafka comes without a store".to_owned())),
+        BrokerKind::Kafka => Err(TestError::Skipped("Apache Kafka ships without a remote storage plugin".to_owned())),
         BrokerKind::Thalweg => Ok(()),
     }
 }
@@ -146,7 +146,7 @@ fn check_tiered_topic(
     };
     let same = |text: &str, count| {
         ensure(text.trim_end() == lines(0..count).trim_end(), || {
-            format!("{count} records were written, and {} bytes read", text.len())
+            format!("wrote {count} records, but read {} bytes that do not match", text.len())
         })
     };
     same(&read(RECORDS)?, RECORDS)?;
@@ -157,16 +157,16 @@ fn check_tiered_topic(
     same(&run(&mut kcat, CLIENT_DEADLINE)?.stdout_text(), RECORDS).context("librdkafka")?;
     cli.stdout(&["topic", "delete", TOPIC])?;
     let deleted = cli.stdout(&["topic", "list", "--deleted"])?;
-    ensure(deleted.contains(TOPIC), || format!("the deleted topics are {deleted}"))?;
+    ensure(deleted.contains(TOPIC), || format!("unexpected list of deleted topics: {deleted}"))?;
     let back = cli.stdout(&["topic", "undelete", TOPIC])?;
-    ensure(back.contains("is back with 1 partitions"), || back)?;
+    ensure(back.contains(&format!("restored topic {TOPIC} with 1 partitions")), || back)?;
     let described = cli.stdout(&["topic", "describe", TOPIC])?;
     ensure(described.contains(&segment) && !described.contains("thalweg.remote.log.restore.source"), || described)?;
     let end = cli.stdout(&["topic", "offsets", TOPIC, "-o", "json"])?;
     let end: serde_json::Value = serde_json::from_str(end.lines().next().unwrap_or_default())
         .map_err(|error| TestError::Failed(format!("{error}: {end}")))?;
     let count = end["end"].as_u64().and_then(|end| usize::try_from(end).ok()).unwrap_or(0);
-    ensure(count * 1_000 > 2 * SEGMENT_BYTES as usize, || format!("{count} records came back: {end}"))?;
+    ensure(count * 1_000 > 2 * SEGMENT_BYTES as usize, || format!("only {count} records were restored: {end}"))?;
     same(&read(count)?, count)?;
     cli.stdout(&["config", "set", "--broker", "default", "thalweg.remote.log.deleted.topic.retention.ms=0"])?;
     cli.stdout(&["topic", "delete", TOPIC])?;
@@ -181,7 +181,7 @@ fn await_local_segments_deleted(dir: &Path) -> Result<(), TestError> {
         let logs = files.filter(|file| file.file_name().to_string_lossy().ends_with(".log"));
         Ok((logs.count() <= 2).then_some(()))
     };
-    poll_until(CLIENT_DEADLINE, || format!("{} keeps what is in the store", dir.display()), is_small)
+    poll_until(CLIENT_DEADLINE, || format!("{} still has local copies of uploaded segments", dir.display()), is_small)
 }
 
 /// An HTTP proxy that disrupts most connections in one of three ways, until it is dropped.
@@ -192,8 +192,8 @@ struct FaultyProxy {
 
 impl FaultyProxy {
     fn start(server: u16) -> Result<FaultyProxy, TestError> {
-        let listener = TcpListener::bind("127.0.0.1:0").context("a proxy")?;
-        let port = listener.local_addr().context("a proxy")?.port();
+        let listener = TcpListener::bind("127.0.0.1:0").context("binding the proxy listener")?;
+        let port = listener.local_addr().context("binding the proxy listener")?.port();
         let stopping = Arc::new(AtomicBool::new(false));
         let ends = Arc::clone(&stopping);
         let serve = move || {
@@ -215,7 +215,7 @@ impl FaultyProxy {
                 );
             }
         };
-        std::thread::Builder::new().name("proxy".to_owned()).spawn(serve).context("a proxy's thread")?;
+        std::thread::Builder::new().name("proxy".to_owned()).spawn(serve).context("starting the proxy thread")?;
         Ok(FaultyProxy { port, stopping })
     }
 }

@@ -18,30 +18,31 @@ pub(super) fn check_transaction_commands(context: &ScenarioContext<'_>, cli: &Cl
     std::fs::write(&lines, text).context(&file)?;
     cli.expect_failure(&["produce", "moved", &file, "--transaction", "--max-request-size", "1000"])?;
     let aborted = cli.stdout(&["transaction", "list", "--state", "PrepareAbort,CompleteAbort"])?;
-    ensure_contains(&aborted, &["thalweg-produce-"]).context("what cannot be sent is not left open")?;
+    ensure_contains(&aborted, &["thalweg-produce-"]).context("a failed produce should abort its transaction")?;
 
     std::fs::write(&lines, "one\ntwo\n").context(&file)?;
     cli.stdout(&["produce", "moved", &file, "--transaction"])?;
     let read = ["consume", "moved", "--from", "earliest", "--isolation", "read_committed", "--count", "2"];
     let got = cli.stdout(&read)?;
-    ensure(got == "one\ntwo\n", || format!("other records are committed: {got}"))?;
+    ensure(got == "one\ntwo\n", || format!("unexpected committed records: {got}"))?;
     ensure_contains(&cli.stdout(&["transaction", "list"])?, &["CompleteAbort", "Commit"])?;
     check_ctrl_c_aborts(cli)?;
-    ensure_contains(&cli.stdout(&["transaction", "hanging", "--topic", "moved"])?, &["no transaction hangs"])
+    ensure_contains(&cli.stdout(&["transaction", "hanging", "--topic", "moved"])?, &["no hanging transactions found"])
 }
 
 /// Ctrl-C during a transaction aborts it immediately, instead of waiting for its timeout.
 fn check_ctrl_c_aborts(cli: &Cli) -> Result<(), TestError> {
     let mut command = cli.command(&["produce", "moved", "--transaction"]);
-    let mut producer = command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().context("a producer")?;
+    let mut producer = command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().context("starting a producer")?;
     let mut lines = producer.stdin.take();
-    lines.iter_mut().try_for_each(|lines| lines.write_all(b"three\n")).context("a line")?;
+    lines.iter_mut().try_for_each(|lines| lines.write_all(b"three\n")).context("writing a line")?;
     let open =
         || cli.stdout(&["transaction", "list", "--state", "Ongoing"]).map(|open| open.contains("thalweg-produce-"));
-    let has_started = poll_until(CLIENT_DEADLINE, || "no transaction begins".to_owned(), || Ok(open()?.then_some(())));
+    let has_started =
+        poll_until(CLIENT_DEADLINE, || "no transaction was started".to_owned(), || Ok(open()?.then_some(())));
     signal(producer.id(), Signal::INT)?;
     let status = reap(&mut producer)?;
     has_started?;
-    ensure(status.code() == Some(1), || format!("the end by a signal: {status}"))?;
-    ensure(!open()?, || "the transaction is open after its producer has ended".to_owned())
+    ensure(status.code() == Some(1), || format!("the producer exited with {status} after the signal"))?;
+    ensure(!open()?, || "the transaction is still open after its producer exited".to_owned())
 }

@@ -82,7 +82,7 @@ impl ClientGate {
         self.changed.notify_all();
     }
 
-    /// Marks a client as idle for the reason `reason`.
+    /// Marks a client as idle and records the reason.
     pub(super) fn leave(&self, client: usize, done: bool, reason: String) {
         let mut state = self.lock();
         state.entry_stats.entry(client).or_default().1 = Some(reason);
@@ -96,8 +96,8 @@ impl ClientGate {
     /// Returns one line per client that says whether it is working, or why it is idle.
     pub(super) fn report(&self) -> Vec<String> {
         let line = |(client, (visits, reason)): (&usize, &(u64, Option<String>))| match reason {
-            Some(reason) => format!("client {client} rests after connection {visits}: {reason}"),
-            None => format!("client {client} works on connection {visits}"),
+            Some(reason) => format!("client {client} is idle after connection {visits}: {reason}"),
+            None => format!("client {client} is active on connection {visits}"),
         };
         self.lock().entry_stats.iter().map(line).collect()
     }

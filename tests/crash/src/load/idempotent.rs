@@ -127,15 +127,15 @@ impl IdempotentProducer {
         let completed = world.tick();
         let responses = messages::parse_produce_response(body)?;
         ensure(responses.len() == flight.len(), || {
-            format!("{} answers for {} batches", responses.len(), flight.len())
+            format!("{} partition responses for {} batches", responses.len(), flight.len())
         })?;
         let mut failed = None;
         for (partition, (error, base)) in responses {
             let at = flight.iter().copied().find(|at| self.queues[*at].partition == partition);
-            let Some(at) = at else { return fail(format!("an answer for partition {partition}")) };
+            let Some(at) = at else { return fail(format!("unexpected response for partition {partition}")) };
             let queue = &mut self.queues[at];
             if error == 0 && !queue.suspended {
-                let Some(done) = queue.pending.pop_front() else { return fail("an answer without a batch") };
+                let Some(done) = queue.pending.pop_front() else { return fail("a response has no pending batch") };
                 let span = Span { invoked: done.sent_at, completed };
                 let first_value = Value { producer: self.producer_index, counter: done.first_counter };
                 let outcome = ProduceOutcome::Acked { base };

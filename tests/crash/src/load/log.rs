@@ -73,7 +73,7 @@ fn read_partition(
     loop {
         let request = messages::fetch(TOPIC, &[(partition, at)], 0, PARTITION_BYTES_MAX);
         let mut fetched = messages::fetched(&connection.call(&request)?)?;
-        ensure(fetched.len() == 1, || format!("a fetch of one partition answers {}", fetched.len()))?;
+        ensure(fetched.len() == 1, || format!("a fetch of one partition returned {} partitions", fetched.len()))?;
         let (_, fetched) = fetched.remove(0);
         if fetched.error == STORAGE_ERROR {
             return Ok(None);

@@ -67,7 +67,7 @@ impl Reader {
             Ok(runs) => {
                 let end = runs.last().map_or(position.0, |run| run.offset + i64::try_from(run.count).unwrap_or(0));
                 if runs.first().is_some_and(|run| run.offset != position.0) {
-                    events.push(rejected(format!("Fetch at {} begins at {}", position.0, runs[0].offset)));
+                    events.push(rejected(format!("Fetch at {} starts at {}", position.0, runs[0].offset)));
                 }
                 if !runs.is_empty() || fetched.high_watermark != position.1 {
                     let high_watermark = fetched.high_watermark;

@@ -67,7 +67,10 @@ impl DiskFullFixture {
 pub(super) fn nearly_full(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     let mut filling = DiskFullFixture::start(context, RESERVE_MIB)?;
     let ballast = filling.fill_disk(RESERVE_MIB + WRITABLE_MIB)?;
-    filling.node.process.await_line(CLIENT_DEADLINE, |line| line.contains("producers are refused").then_some(()))?;
+    filling
+        .node
+        .process
+        .await_line(CLIENT_DEADLINE, |line| line.contains("rejecting produce requests").then_some(()))?;
     let mut connection = Connection::open(&filling.node.address)?;
     // No load client writes this value, so the checker would find it if it were accepted.
     let batch = build(Value { producer: 1_000, counter: 0 }, 1, 0, 0, NON_IDEMPOTENT);
@@ -78,12 +81,15 @@ pub(super) fn nearly_full(context: &ScenarioContext<'_>, _options: &Options) -> 
     check_other_apis_work(&mut connection)?;
     filling.check_history("while the disk is full")?;
     std::fs::remove_file(&ballast).context(ballast.display())?;
-    filling.node.process.await_line(CLIENT_DEADLINE, |line| line.contains("has room again").then_some(()))?;
+    filling
+        .node
+        .process
+        .await_line(CLIENT_DEADLINE, |line| line.contains("disk space available again").then_some(()))?;
     filling.load.open(&filling.node.address);
-    filling.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).context("producing once there is room")?;
+    filling.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).context("producing after space was freed")?;
     filling.load.drain()?;
     read_log(&mut filling.load, &filling.node.address, NodeState::AfterWrites)?;
-    filling.check_history("once there is room")?;
+    filling.check_history("after space was freed")?;
     filling.node.stop()?;
     filling.plan.verify()
 }
@@ -107,9 +113,9 @@ fn check_other_apis_work(connection: &mut Connection) -> Result<(), TestError> {
 pub(super) fn completely_full(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     let mut filling = DiskFullFixture::start(context, 0)?;
     let ballast = filling.fill_disk(WRITABLE_MIB)?;
-    filling.node.process.await_exit(CLIENT_DEADLINE).context("a node whose only disk is full")?;
+    filling.node.process.await_exit(CLIENT_DEADLINE).context("waiting for the node to exit on a full disk")?;
     let output = filling.node.process.output_text();
-    ensure(output.contains("No space left on device"), || format!("it does not say why it ended: {output}"))?;
+    ensure(output.contains("No space left on device"), || format!("the node did not log why it exited: {output}"))?;
     filling.load.close()?;
     std::fs::remove_file(&ballast).context(ballast.display())?;
     let node = filling.plan.start()?;
@@ -118,7 +124,7 @@ pub(super) fn completely_full(context: &ScenarioContext<'_>, _options: &Options)
     filling.load.open(&node.address);
     filling.load.drain()?;
     read_log(&mut filling.load, &node.address, NodeState::AfterWrites)?;
-    filling.check_history("after the rest was acked")?;
+    filling.check_history("after the pending batches were acked")?;
     node.stop()?;
     filling.plan.verify()
 }

@@ -76,7 +76,10 @@ impl TwoLogDirNode {
     fn check_only_one_dir_failed(&self, failed: &[i32]) -> Result<(), TestError> {
         let node = self.node()?;
         self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).map_err(|err| {
-            err.context(format!("{}\n    the partitions beside {failed:?} after the fault", node.report()))
+            err.context(format!(
+                "{}\n    producing to the partitions other than {failed:?} after the fault",
+                node.report()
+            ))
         })?;
         let mut connection = Connection::open(&node.address)?;
         for partition in 0..self.load.cast().partitions {
@@ -84,14 +87,18 @@ impl TwoLogDirNode {
             let fetched = messages::fetched(&connection.call(&messages::fetch(TOPIC, &[(partition, 0)], 0, 4096))?)?;
             let error = fetched.first().map_or(-1, |(_, fetched)| fetched.error);
             let due = if is_failed { STORAGE_ERROR } else { 0 };
-            ensure(error == due, || format!("a fetch of partition {partition} has error {error}, not {due}"))?;
+            ensure(error == due, || {
+                format!("a fetch of partition {partition} returned error {error}, expected {due}")
+            })?;
             if is_failed {
                 // No load client writes this value, so the checker would find it if it were accepted.
                 let batch = build(Value { producer: 1_000, counter: 0 }, 1, partition, 0, NON_IDEMPOTENT);
                 let body = connection.call(&messages::produce(TOPIC, -1, &[(partition, batch)]))?;
                 let produced = messages::parse_produce_response(&body)?;
                 let error = produced.first().map_or(-1, |(_, (error, _))| *error);
-                ensure(error == STORAGE_ERROR, || format!("a Produce to partition {partition} has error {error}"))?;
+                ensure(error == STORAGE_ERROR, || {
+                    format!("a Produce to partition {partition} returned error {error}")
+                })?;
             }
         }
         Ok(())
@@ -108,7 +115,7 @@ impl TwoLogDirNode {
         self.load.open(&self.node()?.address);
         self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
         let threads = strace::threads(self.node()?.process.pid(), thread)?;
-        let Some(victim) = threads.last() else { return fail(format!("no thread is called {thread}")) };
+        let Some(victim) = threads.last() else { return fail(format!("no thread is named {thread}")) };
         strace::inject(*victim, call, error, 10, trace)
     }
 
@@ -123,7 +130,9 @@ impl TwoLogDirNode {
                 if fetched.first().is_some_and(|(_, fetched)| fetched.error == STORAGE_ERROR) {
                     break;
                 }
-                ensure(now() < until, || format!("partition {partition} does not refuse: {fetched:?}"))?;
+                ensure(now() < until, || {
+                    format!("partition {partition} does not return a storage error: {fetched:?}")
+                })?;
             }
         }
         Ok(())
@@ -143,7 +152,7 @@ impl TwoLogDirNode {
         self.load.open(&node.address);
         self.load.drain()?;
         read_log(&mut self.load, &node.address, NodeState::AfterWrites)?;
-        self.check_history(failed, "after the rest was acked")?;
+        self.check_history(failed, "after the pending batches were acked")?;
         node.stop()?;
         self.plan.verify()
     }
@@ -176,7 +185,7 @@ pub(super) fn disk_loses_power(context: &ScenarioContext<'_>, _options: &Options
     pair.load.open(&pair.node()?.address);
     pair.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
     let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
-    ensure(failed.len() == 2, || format!("partitions {failed:?} are in the log dir that fails"))?;
+    ensure(failed.len() == 2, || format!("expected two partitions in the failing log dir, got {failed:?}"))?;
     let invoked = pair.load.shared.tick();
     pair.load.discard_responses();
     volume.cut_power(PowerLossMode::JournalLost, &[])?;
@@ -220,7 +229,7 @@ pub(super) fn fsync_fails_on_overcommitted_disk(
         }
         _ => false,
     });
-    ensure(confirmed.is_none(), || format!("confirmed after the dir had failed: {confirmed:?}"))?;
+    ensure(confirmed.is_none(), || format!("acknowledged after the log dir had failed: {confirmed:?}"))?;
     volume.remount()?;
     let node = pair.plan.start()?;
     read_log(&mut pair.load, &node.address, NodeState::LogDirOffline)?;
@@ -277,7 +286,7 @@ fn check_injected_failure(
     let at = strace::await_injected(&trace, CLIENT_DEADLINE)?;
     let dirs: Vec<PathBuf> = pair.plan.dirs.clone();
     let hit = dirs.iter().find(|dir| at.contains(&dir.display().to_string()));
-    let Some(hit) = hit else { return fail(format!("the call that failed is of no log dir: {at}")) };
+    let Some(hit) = hit else { return fail(format!("the failed system call did not target a log dir: {at}")) };
     let failed = TwoLogDirNode::partitions_in(hit)?;
     pair.await_failure(&failed)?;
     pair.check_only_one_dir_failed(&failed)?;

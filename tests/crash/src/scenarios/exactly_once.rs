@@ -171,9 +171,9 @@ fn run_with_faults(
     let equal: usize =
         partitions.map(|(topic, index)| play.cluster.await_equal_logs(topic, index)).sum::<Result<_, _>>()?;
     let stats = format!(
-        "{} blows, {sent} records written once; {equal} bytes alike on all replicas; {} committed reads of the accounts, \
-         none with money missing; {} records of aborted transactions; the application gave up {} times; {} s, slowest \
-         round {} ms, after {}",
+        "{} faults, {sent} records written exactly once; {equal} bytes identical on all replicas; {} committed reads \
+         of the accounts, none with money missing; {} records in aborted transactions; the application exited {} \
+         times; {} s, slowest round {} ms, after {}",
         faults.len(),
         play.balance_checks,
         play.accounts.aborted + play.outputs.iter().map(|reader| reader.aborted).sum::<usize>(),
@@ -248,7 +248,7 @@ impl<'a> ExactlyOnceRun<'a> {
             self.poll()?;
             Ok((self.outputs() >= count).then_some(()))
         });
-        until_then.context(format!("{} records of {count} are written", self.outputs()))
+        until_then.context(format!("{} of {count} records were written", self.outputs()))
     }
 
     fn outputs(&self) -> u64 {
@@ -262,7 +262,7 @@ impl<'a> ExactlyOnceRun<'a> {
             self.exits_since_last_write += 1;
             let output = self.application.take().map(|ended| ended.output_text()).unwrap_or_default();
             ensure(self.exits_since_last_write <= MAX_EXITS_WITHOUT_PROGRESS, || {
-                format!("the application gives up again and again: {output}")
+                format!("the application keeps exiting without progress: {output}")
             })?;
         }
         if self.application.is_none() {
@@ -282,7 +282,9 @@ impl<'a> ExactlyOnceRun<'a> {
             self.missing_amount += missing_amount(
                 &self.accounts.values[std::mem::replace(&mut self.counted, self.accounts.values.len())..],
             )?;
-            ensure(self.missing_amount == 0, || format!("{} of the money is on no account", self.missing_amount))?;
+            ensure(self.missing_amount == 0, || {
+                format!("an amount of {} is missing from the accounts", self.missing_amount)
+            })?;
         }
         Ok(())
     }
@@ -314,16 +316,17 @@ impl<'a> ExactlyOnceRun<'a> {
     fn end(&mut self, sent: u64, ignores_aborts: bool) -> Result<TransactionHistory, TestError> {
         if let Some(application) = self.application.take() {
             let status = application.terminate(CLIENT_DEADLINE)?;
-            ensure(status.success(), || format!("SIGTERM ended the application with {status}"))?;
+            ensure(status.success(), || format!("the application exited with {status} after SIGTERM"))?;
         }
-        let log = std::fs::read_to_string(self.ctx.path("transactions")).context("the application's transactions")?;
+        let log = std::fs::read_to_string(self.ctx.path("transactions"))
+            .context("reading the application's transaction log")?;
         let mut history = TransactionHistory { transactions: transactions(&log), ..TransactionHistory::default() };
         for (partition, mut input) in readers("in").into_iter().enumerate() {
             input.read_all(&self.cluster, 0)?;
             history.inputs.insert(format!("out-{partition}"), input.values);
         }
         let count: usize = history.inputs.values().map(Vec::len).sum();
-        ensure(count as u64 == sent, || format!("{count} records are in the input, {sent} were sent"))?;
+        ensure(count as u64 == sent, || format!("the input has {count} records, but {sent} were sent"))?;
         let outputs = (0..).zip(&self.outputs).map(|(partition, seen)| ("out", partition, seen));
         for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts)]) {
             let mut reader = Reader::new(topic, partition);
@@ -363,8 +366,8 @@ fn readers(topic: &'static str) -> Vec<Reader> {
 fn missing_amount(changes: &[String]) -> Result<i64, TestError> {
     let amount = |change: &String| change.split_once(' ').and_then(|(_, amount)| amount.parse::<i64>().ok());
     let amounts: Option<Vec<i64>> = changes.iter().map(amount).collect();
-    let amounts =
-        amounts.ok_or_else(|| TestError::Failed("the accounts hold something else than changes".to_owned()))?;
+    let amounts = amounts
+        .ok_or_else(|| TestError::Failed("the accounts topic has a record that is not an account change".to_owned()))?;
     Ok(-amounts.iter().sum::<i64>())
 }
 

@@ -49,7 +49,7 @@ pub(super) fn queries_resume_after_kill(context: &ScenarioContext<'_>, options: 
         sell(&node)?;
         // Kill at a random point of the processing.
         let (expected, late) =
-            (SALES_PER_KILL * kill + rng.below(SALES_PER_KILL), || "the first query does not go on".to_owned());
+            (SALES_PER_KILL * kill + rng.below(SALES_PER_KILL), || "the first query makes no progress".to_owned());
         poll_until(CLIENT_DEADLINE, late, || Ok(Some(total_sold(port, 0)?).filter(|sold| *sold >= expected)))?;
         node.kill()?;
         node = plan.start()?;
@@ -57,7 +57,7 @@ pub(super) fn queries_resume_after_kill(context: &ScenarioContext<'_>, options: 
     sell(&node)?;
     let expected = SALES_PER_KILL * u64::from(kills + 1);
     for query in 0..options.queries {
-        let few = || format!("query {query} does not get to {expected} sales");
+        let few = || format!("query {query} did not reach {expected} sales");
         let sold =
             poll_until(CLIENT_DEADLINE, few, || Ok(Some(total_sold(port, query)?).filter(|sold| *sold >= expected)))?;
         ensure(sold == expected, || format!("query {query} has counted {sold} of {expected} sales"))?;

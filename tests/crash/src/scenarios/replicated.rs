@@ -66,7 +66,7 @@ pub(super) fn detects_page_cache_loss(context: &ScenarioContext<'_>, options: &O
         ClusterRun::start_load(Cluster::start(context, NodeIsolation::Volume)?, "pagecache", options.seed)?;
     let result = cluster_run.inject_fault(1, NodeFault::ClusterPowerLoss(JournalLost))?;
     context.report_measurement(&format!("{} of {} acked records lost", result.lost, result.acked_all));
-    ensure(result.lost > 0, || "an outage took nothing that was in memory only".to_owned())
+    ensure(result.lost > 0, || "a full outage lost no records that were only in the page cache".to_owned())
 }
 
 /// Injects `faults` in turn, as many times as the options specify, or else `default_count` times.
@@ -87,7 +87,7 @@ fn run_fault_series(
     }
     let (count, seconds, seed) = (faults.len(), (now() - started).as_secs(), options.seed);
     context.report_measurement(&format!(
-        "{count} blows, {acked} records acked, no anomaly, replicas alike; {seconds} s; seed {seed}"
+        "{count} faults, {acked} records acked, no anomalies, replicas identical; {seconds} s; seed {seed}"
     ));
     Ok(())
 }
@@ -140,9 +140,9 @@ impl<'a> ClusterRun<'a> {
         self.await_acks()?;
         self.cluster.inject_fault(node, fault)?;
         if !matches!(fault, NodeFault::ClusterPowerLoss(_)) {
-            self.await_acks().context("while the node is away")?;
+            self.await_acks().context("while the node is down")?;
             self.cluster.recover_all()?;
-            self.await_acks().context("after the node is back")?;
+            self.await_acks().context("after the node has recovered")?;
         }
         self.load.close()?;
         self.cluster.recover_all()?;
@@ -165,7 +165,7 @@ impl<'a> ClusterRun<'a> {
                 .map_err(|error| last_error.replace(Some(error)))
                 .ok())
         };
-        poll_until(CLIENT_DEADLINE, || format!("the log cannot be read: {:?}", last_error.borrow()), read)?;
+        poll_until(CLIENT_DEADLINE, || format!("failed to read the log: {:?}", last_error.borrow()), read)?;
         Ok(check_cluster(self.load.history()))
     }
 }

@@ -67,7 +67,7 @@ pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Opt
         match storm.run() {
             Ok(stats) if stats.lost > 0 => {
                 context.report_measurement(&format!(
-                    "noticed after {} cuts: {} records lost",
+                    "detected after {} power losses: {} records lost",
                     stats.fault_count, stats.lost
                 ));
                 return Ok(());
@@ -78,5 +78,5 @@ pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Opt
             Err(skipped) => return Err(skipped),
         }
     }
-    fail(format!("power cuts without a sync, and the checker missed nothing: {}", summaries.join("; ")))
+    fail(format!("the checker found no lost records after power losses without syncs: {}", summaries.join("; ")))
 }

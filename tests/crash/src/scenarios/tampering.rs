@@ -29,25 +29,25 @@ struct TamperCase {
 const CASES: &[TamperCase] = &[
     TamperCase { name: "nothing", change: |_| {}, resend: true, expected_anomalies: &[] },
     TamperCase {
-        name: "the last batch is gone",
+        name: "the last batch is missing",
         change: remove_last,
         resend: false,
         expected_anomalies: &[AnomalyKind::LostWrite],
     },
     TamperCase {
-        name: "a batch in the middle is gone",
+        name: "a batch in the middle is missing",
         change: remove_middle,
         resend: false,
         expected_anomalies: &[AnomalyKind::LostWrite],
     },
     TamperCase {
-        name: "the last batch is there twice",
+        name: "the last batch is duplicated",
         change: duplicate_last,
         resend: false,
         expected_anomalies: &[AnomalyKind::Duplicate],
     },
     TamperCase {
-        name: "two batches have changed places",
+        name: "two batches are swapped",
         change: |batches| swap_batches(batches),
         resend: false,
         expected_anomalies: &[AnomalyKind::Reordered, AnomalyKind::WrongOffset],
@@ -59,7 +59,7 @@ const CASES: &[TamperCase] = &[
         expected_anomalies: &[AnomalyKind::UnexpectedRecord],
     },
     TamperCase {
-        name: "the producer is forgotten",
+        name: "the producer state is lost",
         change: |batches| clear_producer_ids(batches),
         resend: true,
         expected_anomalies: &[AnomalyKind::Duplicate],
@@ -91,15 +91,17 @@ fn run_case(dir: &Path, tampering: &TamperCase) -> Result<(), TestError> {
     let node = plan.start()?;
     if let Some(last) = last.filter(|_| tampering.resend) {
         let response = session.resend(&mut Connection::open(&node.address)?, last)?;
-        ensure(matches!(response, ProduceResult::Acked(_)), || format!("sent again: {response:?}"))?;
+        ensure(matches!(response, ProduceResult::Acked(_)), || {
+            format!("unexpected response to the resent batch: {response:?}")
+        })?;
     }
     session.read_logs(&node)?;
     let result = check(session.load.history());
     for kind in tampering.expected_anomalies {
-        ensure(result.has(*kind), || format!("{kind:?} was not found, but {:?}", result.anomalies))?;
+        ensure(result.has(*kind), || format!("expected {kind:?}, but found {:?}", result.anomalies))?;
     }
     if tampering.expected_anomalies.is_empty() && !result.anomalies.is_empty() {
-        return fail(format!("anomalies in a log that nobody changed: {:?}", result.anomalies));
+        return fail(format!("anomalies in an unmodified log: {:?}", result.anomalies));
     }
     node.kill()
 }

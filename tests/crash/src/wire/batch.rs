@@ -174,7 +174,7 @@ pub fn join(runs: &mut Vec<RecordRun>, offset: i64, value: Value) {
 fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, TestError> {
     let len = varint(rest)?;
     let Some((mut record, after)) = rest.split_at_checked(len) else {
-        return fail(format!("the record at offset {offset} is cut off"));
+        return fail(format!("the record at offset {offset} is truncated"));
     };
     *rest = after;
     record = record.get(1..).unwrap_or_default();
@@ -184,7 +184,7 @@ fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, TestError>
         let len = varint(&mut record)?;
         let split = record.split_at_checked(len);
         let (bytes, after) =
-            split.ok_or_else(|| TestError::Failed(format!("the {field} at offset {offset} is cut off")))?;
+            split.ok_or_else(|| TestError::Failed(format!("the {field} at offset {offset} is truncated")))?;
         record = after;
         Ok(bytes)
     };
@@ -195,14 +195,14 @@ fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, TestError>
 fn varint(bytes: &mut &[u8]) -> Result<usize, TestError> {
     let (mut value, mut shift) = (0_u64, 0);
     loop {
-        let Some((byte, rest)) = bytes.split_first() else { return fail("a varint is cut off") };
+        let Some((byte, rest)) = bytes.split_first() else { return fail("a varint is truncated") };
         *bytes = rest;
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             break;
         }
         shift += 7;
-        ensure(shift < 64, || "a varint of more than ten bytes".to_owned())?;
+        ensure(shift < 64, || "a varint is longer than ten bytes".to_owned())?;
     }
     let negative = value & 1 == 1;
     Ok(if negative { 0 } else { usize::try_from(value >> 1).unwrap_or(usize::MAX) })

@@ -63,12 +63,12 @@ impl Connection {
         let mut head = [0; 8];
         self.stream.read_exact(&mut head).context("reading a response")?;
         let size = u32::from_be_bytes([head[0], head[1], head[2], head[3]]) as usize;
-        ensure((4..=FRAME_BYTES_MAX).contains(&size), || format!("a response of {size} bytes"))?;
+        ensure((4..=FRAME_BYTES_MAX).contains(&size), || format!("invalid response size: {size} bytes"))?;
         let mut body = vec![0; size - 4];
         self.stream.read_exact(&mut body).context("reading a response")?;
         self.read += 1;
         let id = i32::from_be_bytes([head[4], head[5], head[6], head[7]]);
-        ensure(id == self.read, || format!("response {id} when {} was due", self.read))?;
+        ensure(id == self.read, || format!("received response {id}, expected {}", self.read))?;
         Ok(body)
     }
 

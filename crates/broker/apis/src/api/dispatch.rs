@@ -65,7 +65,7 @@ pub(crate) fn handle_request(
         Err(error) => return Reply::Close(error.to_string()),
     };
     let Some(key) = ApiKey::from_code(header.key) else {
-        return Reply::Close(format!("API key {} does not exist", header.key));
+        return Reply::Close(format!("unknown API key {}", header.key));
     };
     if let Err(reason) = cx.session.check_request_allowed(key, now) {
         return Reply::Close(reason.into());
@@ -73,17 +73,17 @@ pub(crate) fn handle_request(
     let to = ReplyTo { key, version: header.version, correlation_id: header.correlation_id };
     let handler = handler_for(key).filter(|_| is_enabled_on_listener(key, cx.session.is_on_controller_listener()));
     let Some(handler) = handler else {
-        return Reply::Close(format!("{} is not served on listener {}", key.name(), cx.peer.listener));
+        return Reply::Close(format!("{} is not enabled on listener {}", key.name(), cx.peer.listener));
     };
     if !supported_versions(key).is_some_and(|versions| versions.contains(&header.version)) {
         if key == ApiKey::ApiVersions {
             return api::cluster::api_versions::unsupported_version_reply(header.correlation_id);
         }
-        return Reply::Close(format!("{} version {} is not served", key.name(), header.version));
+        return Reply::Close(format!("{} version {} is not supported", key.name(), header.version));
     }
     if !broker.context.was_ever_unfenced() && !cx.session.is_on_controller_listener() {
         return Reply::Close(
-            "the broker does not serve requests yet: it is still catching up with the cluster".to_owned(),
+            "the broker is not ready for requests: it is still catching up with the cluster".to_owned(),
         );
     }
     let caller = cx.session.caller(header.client_id.as_deref(), to).with_next_request(cx.has_next_frame);
@@ -94,7 +94,7 @@ pub(crate) fn handle_request(
 pub(crate) fn handle_forwarded(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
     match handler_for(caller.key()).filter(|_| is_enabled_on_listener(caller.key(), true)) {
         Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
-        None => Reply::Close(format!("{} is not served", caller.key().name())),
+        None => Reply::Close(format!("{} is not supported", caller.key().name())),
     }
 }
 
@@ -119,7 +119,7 @@ where
 {
     let (name, version) = (caller.key().name(), caller.version());
     let request = T::decode(body, version)
-        .map_err(|error| Reply::Close(format!("{name} v{version} request cannot be decoded: {error}")))?;
+        .map_err(|error| Reply::Close(format!("failed to decode {name} v{version} request: {error}")))?;
     match required_cluster_operation(caller.key())
         .map_or(Ok(()), |operation| caller.check(operation, Resource::CLUSTER))
     {
@@ -178,7 +178,7 @@ fn require_connection<'a>(cx: OptionalConnection<'a>) -> Result<&'a mut ConnCont
 }
 
 /// Returns the handler for an API. This is the only list of served APIs.
-#[rustfmt::skip] // a table reads better with one line an API
+#[rustfmt::skip] // the table is easier to read with one line per API
 fn handler_for(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::Produce => |broker, caller, _, body| Ok(api::records::produce::handle(broker, caller, &decode(caller, body)?)),
@@ -244,7 +244,7 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
 }
 
 /// Returns the handler for an inter-node or quorum membership API.
-#[rustfmt::skip] // as above
+#[rustfmt::skip] // the table is easier to read with one line per API
 fn node_handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::Envelope => |broker, caller, _, body| Ok(api::envelope::handle(broker, caller, &decode(caller, body)?)),

@@ -62,7 +62,7 @@ pub(crate) fn unwrap_response<R: Request>(
 ) -> Result<R::Response<'static>, ApiError> {
     let code = ErrorCode::from_code(resp.error_code).unwrap_or(ErrorCode::UnknownServerError);
     let Some(response) = resp.response_data.as_deref().filter(|_| code == ErrorCode::None) else {
-        return Err(ApiError::new(code, "the active controller did not take the request"));
+        return Err(ApiError::new(code, "the active controller did not process the request"));
     };
     let mut reader = Reader::new(response);
     let response = frame::decode_response_header(&mut reader, R::KEY, version)
@@ -103,7 +103,7 @@ fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) ->
     let header =
         frame::decode_request_header(&mut reader).map_err(|_| invalid("the envelope has no valid request header"))?;
     let key = ApiKey::from_code(header.key).filter(|key| key.forwardable());
-    let key = key.ok_or_else(|| invalid("requests of this kind cannot be forwarded"))?;
+    let key = key.ok_or_else(|| invalid("requests of this type cannot be forwarded"))?;
     let identity = Identity {
         principal,
         auth_method,

@@ -44,7 +44,8 @@ fn consumer_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
     if coordinators.group_protocols.consumer && coordinators.context.image().feature(metadata::GROUP_VERSION) >= 1 {
         return Ok(());
     }
-    let reason = "the consumer protocol needs group.version 1, and consumer in group.coordinator.rebalance.protocols";
+    let reason =
+        "the consumer protocol requires group.version 1 and `consumer` in group.coordinator.rebalance.protocols";
     Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
 }
 
@@ -70,7 +71,8 @@ fn streams_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
     if coordinators.group_protocols.streams && coordinators.context.image().feature(metadata::STREAMS_VERSION) >= 1 {
         return Ok(());
     }
-    let reason = "the streams protocol needs streams.version 1, and streams in group.coordinator.rebalance.protocols";
+    let reason =
+        "the streams protocol requires streams.version 1 and `streams` in group.coordinator.rebalance.protocols";
     Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
 }
 
@@ -91,7 +93,10 @@ fn group_indexes<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
 
 /// Returns the error for a shard reply that does not match its request, which violates an invariant.
 pub(super) fn unexpected_reply_error() -> ApiError {
-    ApiError::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
+    ApiError::new(
+        ErrorCode::UnknownServerError,
+        "internal error: the coordinator's response does not match the request",
+    )
 }
 
 /// Runs an operation on the shard of `group` and replies with the response that `respond` builds from the result.

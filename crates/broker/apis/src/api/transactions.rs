@@ -40,7 +40,7 @@ async fn run_on_shard(
     coordinators.transactions.submit(index, decide)?.await.map_err(not_coordinator)?
 }
 
-/// Works like [`ask`], and retries with a new producer ID if the shard needs one.
+/// Works like [`run_on_shard`], and retries with a new producer ID if the shard needs one.
 async fn run_with_producer_id(
     coordinators: &Coordinators,
     id: &str,
@@ -60,7 +60,10 @@ async fn run_with_producer_id(
 
 /// Returns the error for a shard reply that does not match its request, which violates an invariant.
 fn unexpected_reply_error() -> ApiError {
-    ApiError::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
+    ApiError::new(
+        ErrorCode::UnknownServerError,
+        "internal error: the coordinator's response does not match the request",
+    )
 }
 
 fn check_id(id: &str) -> Result<(), ApiError> {

@@ -36,7 +36,7 @@ pub(crate) fn handshake(
     let Some(mechanism) = mechanisms.iter().find(|mechanism| mechanism.name() == request.mechanism) else {
         let error = caller.encode_delayed(&response(ErrorCode::UnsupportedSaslMechanism));
         let reason =
-            format!("the client requested SASL mechanism {}, which this listener does not serve", request.mechanism);
+            format!("the client requested SASL mechanism {}, which is not enabled on this listener", request.mechanism);
         return close_reply(error, reason);
     };
     login.exchange = Some(SaslServer::new(*mechanism));
@@ -81,7 +81,7 @@ pub(crate) fn authenticate(
 pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, message: &[u8]) -> Reply {
     match process_token(broker, cx, message) {
         Ok((challenge, _)) => {
-            // A response is only as long as one or two hashes.
+            // A challenge is no longer than one or two hashes, so its length always fits.
             let size = u32::try_from(challenge.len()).unwrap_or(0).to_be_bytes();
             Reply::Ready(OutgoingResponse::from_bytes([&size[..], &challenge].concat()))
         }
@@ -105,7 +105,7 @@ fn process_token(
     let mut exchange = exchange.ok_or_else(|| failed("no SASL mechanism was selected"))?;
     let mechanism = exchange.mechanism();
     let accounts = broker.authentication.known_users(&broker.context, &listener, mechanism);
-    let accounts = accounts.ok_or_else(|| failed("the listener does not serve the mechanism"))?;
+    let accounts = accounts.ok_or_else(|| failed("the SASL mechanism is not enabled on this listener"))?;
     let authenticated = match exchange.step(message, &accounts)? {
         SaslStep::Continue(challenge) => {
             if let Some(login) = cx.session.sasl() {

@@ -48,7 +48,8 @@ impl OauthTokenValidator {
             keys: Mutex::default(),
             may_be_missing_key: AtomicBool::default(),
         };
-        // A missing file stays missing. An HTTPS provider may be slow or restarting, so only `refresh` contacts it.
+        // A missing key file will not appear by itself, so fail now. An HTTPS provider may be slow or restarting, so
+        // only `refresh_keys` contacts it.
         if matches!(provider.source, Source::File(..)) {
             provider.read()?;
         }
@@ -123,10 +124,10 @@ fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerValidator,
     // A provider signs tokens for many applications. Without an audience check, a token for another one would be
     // accepted here too.
     if audiences.is_empty() && !allows("sasl.oauthbearer.allow.unverified.audience") {
-        return Err("OAUTHBEARER would take tokens that are meant for others: set sasl.oauthbearer.expected.audience, or sasl.oauthbearer.allow.unverified.audience=true".into());
+        return Err("OAUTHBEARER would accept tokens issued for other applications: set sasl.oauthbearer.expected.audience, or sasl.oauthbearer.allow.unverified.audience=true".into());
     }
     if issuer.is_none() && !allows("sasl.oauthbearer.allow.unverified.issuer") {
-        return Err("OAUTHBEARER would take tokens of any issuer: set sasl.oauthbearer.expected.issuer, or sasl.oauthbearer.allow.unverified.issuer=true".into());
+        return Err("OAUTHBEARER would accept tokens from any issuer: set sasl.oauthbearer.expected.issuer, or sasl.oauthbearer.allow.unverified.issuer=true".into());
     }
     let skew = value("sasl.oauthbearer.clock.skew.seconds").and_then(|seconds| seconds.parse().ok());
     Ok(BearerValidator {
@@ -143,7 +144,7 @@ fn source<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Source, ConfigE
         return Ok(Source::File(path.into(), Mutex::default()));
     }
     if !url.starts_with("https://") {
-        return Err("OAUTHBEARER needs its provider's keys: set sasl.oauthbearer.jwks.endpoint.url to https://HOST/PATH or file:///PATH".into());
+        return Err("OAUTHBEARER requires the provider's signing keys: set sasl.oauthbearer.jwks.endpoint.url to https://HOST/PATH or file:///PATH".into());
     }
     // As in Kafka, the JAAS options configure the trust store. Without any, the default trusted roots are used.
     let module = value("sasl.jaas.config").map(parse_login_module).transpose();

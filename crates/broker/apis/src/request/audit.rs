@@ -77,7 +77,7 @@ impl AuditLog {
             clock: Arc::clone(clock),
             state: Mutex::default(),
         };
-        audit.write(&[]).map_err(|error| format!("the audit log {path} cannot be written: {error}"))?;
+        audit.write(&[]).map_err(|error| format!("failed to write the audit log {path}: {error}"))?;
         Ok(Self(Some(audit)))
     }
 
@@ -110,8 +110,8 @@ impl AuditLog {
         }
     }
 
-    /// Writes the buffered lines and the repeat counts of windows that have ended, or of all windows if the node
-    /// `stops`.
+    /// Writes the buffered lines and the repeat counts of windows that have ended. If `stops` is set, the node is
+    /// shutting down and the counts of all windows are written.
     pub fn flush(&self, stops: bool) {
         if let Some(on) = &self.0 {
             on.flush(stops);
@@ -205,7 +205,7 @@ impl EnabledAuditLog {
             return;
         }
         if let Err(error) = self.write(&waiting) {
-            tracing::error!(%error, path = %self.path.display(), "the audit log cannot be written; buffering its entries");
+            tracing::error!(%error, path = %self.path.display(), "failed to write the audit log; buffering its entries");
             let mut state = self.state.lock();
             let since = std::mem::replace(&mut state.buffer, waiting);
             state.buffer.extend(since);

@@ -29,7 +29,7 @@ pub(crate) fn describe_changes(before: &MetadataImage, records: &[VersionedRecor
     }
     let grown = partitions.iter().filter_map(|(id, count)| {
         let topic = before.topics().by_id(*id)?;
-        Some(format!("topic {} has {} partitions now", topic.name(), topic.partition_count() + count))
+        Some(format!("increased topic {} to {} partitions", topic.name(), topic.partition_count() + count))
     });
     let others = records.iter().filter_map(|(record, _)| describe_change(before, &partitions, record));
     limit_messages(others.chain(grown))
@@ -40,7 +40,7 @@ pub(crate) fn limit_messages(mut all: impl Iterator<Item = String>) -> Vec<Strin
     let mut messages: Vec<String> = all.by_ref().take(MAX_LOGGED_CHANGES).collect();
     let left = all.count();
     if left > 0 {
-        messages.push(format!("and {left} changes more by the same request"));
+        messages.push(format!("and {left} more changes by the same request"));
     }
     messages
 }
@@ -53,11 +53,11 @@ fn describe_change(
     match record {
         MetadataRecord::Topic(topic) => {
             let count = partitions.get(&topic.topic_id).copied().unwrap_or_default();
-            Some(format!("topic {} is made, with {count} partitions", topic.name))
+            Some(format!("created topic {} with {count} partitions", topic.name))
         }
         MetadataRecord::RemoveTopic(removed) => {
             let topic = before.topics().by_id(removed.topic_id)?;
-            Some(format!("topic {} is deleted", topic.name()))
+            Some(format!("deleted topic {}", topic.name()))
         }
         MetadataRecord::Config(config) => Some(describe_config_change(config)),
         MetadataRecord::UserScramCredential(credential) => {
@@ -75,7 +75,7 @@ fn describe_change(
             })
         }
         MetadataRecord::RemoveDelegationToken(removed) => {
-            Some(format!("delegation token {} is over", sanitize(&removed.token_id)))
+            Some(format!("removed delegation token {}", sanitize(&removed.token_id)))
         }
         MetadataRecord::FeatureLevel(feature) => {
             Some(format!("set feature {} to level {}", feature.name, feature.feature_level))
@@ -96,9 +96,9 @@ fn describe_config_change(config: &ConfigRecord<'_>) -> String {
     let name = sanitize(&config.name);
     let is_secret = config.resource_type == 4 && config::is_sensitive(&config.name);
     match &config.value {
-        None => format!("{name} of {resource_label} is its default again"),
-        Some(_) if is_secret => format!("{name} of {resource_label} is set"),
-        Some(value) => format!("{name} of {resource_label} is set to {}", sanitize(value)),
+        None => format!("reset {name} of {resource_label} to its default"),
+        Some(_) if is_secret => format!("set {name} of {resource_label}"),
+        Some(value) => format!("set {name} of {resource_label} to {}", sanitize(value)),
     }
 }
 

@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(push(1, 100, &otlp_gauge(2)), Err(PushTelemetryError::TooEarly));
         assert_eq!(push(2, 1_000, &otlp_gauge(1)[1..]), Err(PushTelemetryError::Malformed));
         assert_eq!(push(1, 2_000, &otlp_gauge(1)), Ok(()));
-        assert_eq!(count(4_500), 1, "the second client is silent");
+        assert_eq!(count(4_500), 1, "the inactive second client should be evicted");
         assert_eq!(count(5_000), 0);
     }
 

@@ -114,7 +114,7 @@ impl LeaderEpochSnapshot {
             results.filter_map(|end_offset| ErrorCode::from_code(end_offset.error_code)).collect()
         });
         result.await.unwrap_or_else(|error| {
-            tracing::debug!(%node, %error, "a replica does not say which leader epoch it knows");
+            tracing::debug!(%node, %error, "failed to query a replica's leader epoch");
             Vec::new()
         })
     }

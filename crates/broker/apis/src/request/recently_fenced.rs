@@ -39,7 +39,7 @@ impl RecentlyFencedBrokers {
         for (node, listed) in &now {
             // A single node fences itself on every stop and start.
             if listed.is_some() && brokers.get(node) == Some(&None) && image.brokers().count() > 1 {
-                tracing::info!(broker = %node, "the broker is fenced: its process has ended, or its session");
+                tracing::info!(broker = %node, "broker fenced (process exited or session expired)");
             }
         }
         *brokers = now;
@@ -79,7 +79,7 @@ mod tests {
         let clock = Arc::new(ManualClock::default());
         let recently_fenced = RecentlyFencedBrokers::new(Arc::<ManualClock>::clone(&clock), 3_000);
         recently_fenced.on_metadata_update(&image(true));
-        assert!(!recently_fenced.is_listed(NodeId(1)), "it has not served yet");
+        assert!(!recently_fenced.is_listed(NodeId(1)), "a broker that was never active should not be listed");
         recently_fenced.on_metadata_update(&image(false));
         clock.advance(10_000);
         recently_fenced.on_metadata_update(&image(true));

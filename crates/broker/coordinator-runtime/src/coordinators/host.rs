@@ -371,7 +371,7 @@ impl<M: HostedStateMachine> HighWatermarkListener for ShardRuntime<M> {
     }
 
     fn failed(&self) {
-        self.close(&ApiError::new(ErrorCode::NotCoordinator, "the coordinator's log dir has failed"));
+        self.close(&ApiError::new(ErrorCode::NotCoordinator, "the coordinator's log directory has failed"));
     }
 }
 

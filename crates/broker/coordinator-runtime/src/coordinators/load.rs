@@ -38,7 +38,7 @@ pub(super) fn replay<M: HostedStateMachine>(
             at = batch.header.next_offset();
         }
         if at == before {
-            return Err(format!("no whole batch at offset {at}").into());
+            return Err(format!("no complete batch at offset {at}").into());
         }
     }
     Ok(end)
@@ -71,7 +71,7 @@ fn replay_batch<M: HostedStateMachine>(
                 Ok(Some(decoded)) => shard.load(&decoded, RecordOrigin::Loaded { offset: record.offset, transaction }),
                 Ok(None) => {}
                 Err(reason) => {
-                    first_error = Some(format!("the record at {}: {reason}", record.offset));
+                    first_error = Some(format!("invalid record at offset {}: {reason}", record.offset));
                     return ControlFlow::Break(());
                 }
             }

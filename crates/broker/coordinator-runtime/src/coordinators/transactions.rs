@@ -20,7 +20,7 @@ impl HostedStateMachine for Transactions {
     }
 
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, InternalTopicError> {
-        Record::decode(key, value).map_err(|error| format!("the record cannot be read: {error}").into())
+        Record::decode(key, value).map_err(|error| format!("failed to decode the record: {error}").into())
     }
 
     fn on_metadata(&mut self, _: Now, image: &MetadataImage, _: &[Uuid], _: &mut Effects<Self>) {

@@ -219,7 +219,7 @@ fn send(
         ..ListOffsetsRequest::default()
     };
     let outbound =
-        PeerRequest::new(&request, VERSION, TIMEOUT).expect("topic names can be encoded in this request version");
+        PeerRequest::new(&request, VERSION, TIMEOUT).expect("the request should be encodable in this version");
     let (tx, result) = oneshot::channel();
     // The receiver may have been dropped.
     coordinators.context.peers.metrics_queries.send(&address, outbound, Box::new(|outcome| drop(tx.send(outcome))));

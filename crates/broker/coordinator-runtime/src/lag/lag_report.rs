@@ -32,15 +32,18 @@ impl LagReportOptions {
         if bytes.is_empty() {
             return Ok(LagReportOptions::default());
         }
-        let json: Value =
-            serde_json::from_slice(bytes).map_err(|error| format!("the options are not JSON: {error}"))?;
+        let json: Value = serde_json::from_slice(bytes)
+            .map_err(|error| format!("the lag report options are not valid JSON: {error}"))?;
         let history_ms = match &json["since_ms"] {
             Value::Null => 0,
-            since => since.as_i64().filter(|since| *since >= 0).ok_or("since_ms is not a number of milliseconds")?,
+            since => since
+                .as_i64()
+                .filter(|since| *since >= 0)
+                .ok_or("since_ms must be a non-negative number of milliseconds")?,
         };
         let topic = match &json["topic"] {
             Value::Null => None,
-            topic => Some(topic.as_str().ok_or("topic is not a name")?.to_owned()),
+            topic => Some(topic.as_str().ok_or("topic must be a string")?.to_owned()),
         };
         Ok(LagReportOptions { history_ms, topic })
     }
@@ -126,7 +129,7 @@ async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Chu
         }
     };
     if let Err(reason) = log::read(coordinators, shard, &mut see).await {
-        tracing::warn!(group = %telemetry::sanitize(group), %reason, "a part of a group's history cannot be read");
+        tracing::warn!(group = %telemetry::sanitize(group), %reason, "failed to read part of a group's lag history");
     }
     found.into_values().flatten().collect()
 }
@@ -142,7 +145,7 @@ mod tests {
         let topic = Some("rides".to_owned());
         assert_eq!(parsed(r#"{"since_ms": 5, "topic": "rides"}"#), Ok(LagReportOptions { history_ms: 5, topic }));
         for (text, reason) in [
-            ("{", "not JSON"),
+            ("{", "not valid JSON"),
             (r#"{"since_ms": "1h"}"#, "since_ms"),
             (r#"{"since_ms": -1}"#, "since_ms"),
             (r#"{"topic": 3}"#, "topic"),

@@ -12,7 +12,7 @@ struct LagScanBudget {
     max_reads: usize,
     /// The size of each read in bytes.
     bytes: usize,
-    /// Bytes of a read that follows a large batch. The next batch is likely to be large too.
+    /// The size in bytes of a read that follows a large batch. The next batch is likely to be large too.
     bytes_after_large_batch: usize,
 }
 

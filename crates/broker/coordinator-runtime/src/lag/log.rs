@@ -117,7 +117,7 @@ fn encode_batch(coordinators: &Coordinators, records: &[Record]) -> Vec<u8> {
 }
 
 async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Result<(), InternalTopicError> {
-    let leader = leader(coordinators, index).ok_or("there is no such partition")?;
+    let leader = leader(coordinators, index).ok_or("the partition does not exist")?;
     if leader == coordinators.context.node_id {
         let partition =
             coordinators.replica_manager.partition_by_name(TOPIC, index).map_err(|api_error| api_error.to_string())?;
@@ -176,7 +176,7 @@ pub(super) async fn read(
 
 /// Reads some bytes starting at `at`; empty at the log end. If the log starts later, reads from the log start offset.
 async fn read_next(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, InternalTopicError> {
-    let leader = leader(coordinators, index).ok_or("there is no such partition")?;
+    let leader = leader(coordinators, index).ok_or("the partition does not exist")?;
     if leader == coordinators.context.node_id {
         let partition =
             coordinators.replica_manager.partition_by_name(TOPIC, index).map_err(|api_error| api_error.to_string())?;

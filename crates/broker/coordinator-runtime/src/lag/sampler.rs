@@ -222,7 +222,7 @@ async fn write(coordinators: &Coordinators) {
     unwritten.into_iter().for_each(|(shard, record)| by_shard.entry(shard).or_default().push(record));
     for (shard, records) in by_shard {
         if let Err(reason) = log::write(coordinators, shard, &records).await {
-            tracing::debug!(shard, %reason, "group lag history cannot be written");
+            tracing::debug!(shard, %reason, "failed to write group lag history");
             let mut state = coordinators.lag_histories.0.lock();
             // Requeue ahead of newer samples, because the later record for a key wins.
             records.into_iter().rev().for_each(|record| state.buffered_records.push_front((shard, record)));

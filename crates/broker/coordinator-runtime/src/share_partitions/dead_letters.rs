@@ -111,17 +111,17 @@ pub(super) fn topic_rejection_reason(config: &NodeConfig, image: &MetadataImage,
     let prefix = "errors.deadletterqueue.topic.name.prefix";
     let starts_with = broker_config(config, image, prefix).unwrap_or_default();
     if !topic.starts_with(&*starts_with) || topic.starts_with("__") {
-        return Some(format!("its name does not begin with `{starts_with}` ({prefix})"));
+        return Some(format!("the topic name does not start with `{starts_with}` ({prefix})"));
     }
     if image.topics().by_name(topic).is_none() {
-        return Some("it does not exist".to_owned());
+        return Some("the topic does not exist".to_owned());
     }
     if image.configs(2, topic).any(|(name, value)| name.ends_with(".schema.validation") && value.trim() == "true") {
-        return Some("it has schema validation enabled, which dead-letter records may fail".to_owned());
+        return Some("the topic has schema validation enabled, which dead-letter records may fail".to_owned());
     }
     let allows = "errors.deadletterqueue.group.enable";
     let is_allowed = image.configs(2, topic).any(|(name, value)| name == allows && value.trim() == "true");
-    (!is_allowed).then(|| format!("its {allows} config is not set to true"))
+    (!is_allowed).then(|| format!("the topic's {allows} config is not set to true"))
 }
 
 impl PendingDeadLetter {
@@ -133,7 +133,7 @@ impl PendingDeadLetter {
         let Some(target) =
             coordinators.share_partitions.settings(&image, &self.share_partition.key.group).dead_letter_target
         else {
-            return self.abandon(coordinators, "the group does not have a dead-letter topic any more");
+            return self.abandon(coordinators, "the group no longer has a dead-letter topic");
         };
         if let Some(reason) = topic_rejection_reason(&coordinators.context.config, &image, &target.topic) {
             return self

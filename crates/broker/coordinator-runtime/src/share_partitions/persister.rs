@@ -65,7 +65,7 @@ pub async fn send_with_retry(
 /// Reads a group's state summary for a partition, without retrying if the coordinator moves.
 ///
 /// # Errors
-/// Same as [`ask`].
+/// Same as [`send_with_retry`].
 pub(crate) async fn read_summary(coordinators: &Arc<Coordinators>, key: &Key) -> Result<Reply, ApiError> {
     send_once(coordinators, key, &ShareStateRequest::Summary).await
 }
@@ -84,7 +84,10 @@ pub fn not_coordinator_error() -> ApiError {
 
 /// Returns the error for a response that does not match its request, which violates an invariant.
 pub fn unexpected_reply_error() -> ApiError {
-    ApiError::new(ErrorCode::UnknownServerError, "the share coordinator returned the response to another request")
+    ApiError::new(
+        ErrorCode::UnknownServerError,
+        "internal error: the share coordinator's response does not match the request",
+    )
 }
 
 /// Returns the address of a partition's share coordinator, or `None` if it is this node.
@@ -97,7 +100,7 @@ fn coordinator(coordinators: &Coordinators, key: &Key) -> Result<Option<Address>
         return Ok(None);
     }
     coordinators.context.broker_address(leader).map(Some).ok_or_else(|| {
-        let reason = format!("{}-{index} has no leader that is reachable", ShareStates::TOPIC);
+        let reason = format!("{}-{index} has no reachable leader", ShareStates::TOPIC);
         ApiError::new(ErrorCode::CoordinatorNotAvailable, reason)
     })
 }

@@ -140,7 +140,11 @@ mod tests {
     #[test]
     fn cleaner_sleeps_as_long_as_it_works() {
         assert_eq!(total_sleep_ms(f64::MAX, &[3, 7, 0]), 10);
-        assert_eq!(total_sleep_ms(f64::MAX, &[500]), MAX_CPU_SLEEP.as_millis(), "that was the disk");
+        assert_eq!(
+            total_sleep_ms(f64::MAX, &[500]),
+            MAX_CPU_SLEEP.as_millis(),
+            "a long disk wait should not lengthen the sleep"
+        );
     }
 
     #[test]
@@ -180,11 +184,11 @@ mod tests {
         assert_eq!(stretch(1), [true, false]);
         assert_eq!(stretch(STARVATION_THRESHOLD.as_millis() as u64 + 1), [true, false]);
         for _ in 0..NORMAL_PRIORITY_PHASES {
-            assert!(stretch(1).is_empty(), "it had waited for too long");
+            assert!(stretch(1).is_empty(), "a starved cleaner should stay at normal priority");
         }
         assert_eq!(stretch(1), [true, false]);
         throttle.maybe_throttle(1_000);
         drop(throttle);
-        assert_eq!(priorities.take(), [true, false], "the thread does other things after a cleaning");
+        assert_eq!(priorities.take(), [true, false], "normal priority should be restored after compaction");
     }
 }

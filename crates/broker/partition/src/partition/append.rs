@@ -261,7 +261,7 @@ impl Partition {
             return Ok(AppendOutcome::new(appended, epoch, &state));
         }
         let end = state.log.log_end();
-        // The observer is not notified here: it reads the high watermark after each of its own appends.
+        // The listener is not notified here: it reads the high watermark after each of its own appends.
         let mut woken = if state.replica.on_appended(end) { state.wakeups() } else { Vec::new() };
         if !state.is_delaying_commit() {
             woken.extend(state.take_follower_waiters());
@@ -289,7 +289,7 @@ impl Partition {
 
 fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, ApiError> {
     ValidBatch::internal(bytes).map_err(|error| {
-        ApiError::new(ErrorCode::UnknownServerError, format!("invalid batch from the node's own writer: {error}"))
+        ApiError::new(ErrorCode::UnknownServerError, format!("the node built an invalid batch: {error}"))
     })
 }
 

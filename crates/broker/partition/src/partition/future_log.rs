@@ -63,7 +63,10 @@ impl Partition {
             return Err(offline(error));
         }
         if from.is_some() && state.future_log_end.as_deref() != from.as_ref() {
-            return Err(ApiError::new(ErrorCode::OffsetOutOfRange, "the log was cut below the end of its copy"));
+            return Err(ApiError::new(
+                ErrorCode::OffsetOutOfRange,
+                "the log was truncated below the end of its future log",
+            ));
         }
         let at = from.unwrap_or(state.log.local_start());
         let upper = state.replica.high_watermark();

@@ -95,7 +95,7 @@ impl State {
             None => self.replica.check(epoch),
         }?;
         if self.is_awaiting_remote_state() {
-            let reason = "the partition's disk is empty, and it is not known yet what tiered storage holds";
+            let reason = "the partition's local log is empty, and its remote log metadata has not been loaded yet";
             // Java consumers fail on LEADER_NOT_AVAILABLE, but retry on this error.
             return Err(ApiError::new(ErrorCode::KafkaStorageError, reason));
         }
@@ -412,8 +412,7 @@ fn diverging(state: &State, request: &ReadRequest) -> Result<Option<(LeaderEpoch
         Some((epoch, end)) if epoch < requested_epoch || end < request.offset => Ok(Some((epoch, end))),
         Some(_) => Ok(None),
         None => {
-            let reason =
-                format!("this log knows nothing of epoch {requested_epoch}, which the reader's last record is of");
+            let reason = format!("the last fetched epoch {requested_epoch} is unknown to this log");
             Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason))
         }
     }

@@ -15,7 +15,7 @@ impl Partition {
         if !config.delete && config.compact {
             return Err(ApiError::new(
                 ErrorCode::PolicyViolation,
-                "records of a topic that is only compacted cannot be deleted",
+                "cannot delete records from a topic whose cleanup.policy is only compact",
             ));
         }
         let high_watermark = state.replica.high_watermark();
@@ -91,7 +91,7 @@ impl Partition {
         let (retention_ms, retention_bytes) = (config.retention_ms, config.retention_bytes);
         drop(state);
         let segments = deletion.paths.iter().filter(|path| path.to_string_lossy().ends_with(".log.deleted")).count();
-        tracing::info!(partition = %self.tp, segments, %log_start, retention_ms, retention_bytes, "old records are deleted");
+        tracing::info!(partition = %self.tp, segments, %log_start, retention_ms, retention_bytes, "deleted old segments due to retention");
         Some(deletion)
     }
 }

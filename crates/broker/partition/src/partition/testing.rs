@@ -14,7 +14,7 @@ use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 
 /// Creates a partition of topic `t` that this node leads, on an in-memory disk.
 pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
-    let topic = Arc::new(TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("a valid fixture"));
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the test fixture should be valid"));
     let options = LogOptions {
         partition_dir: Path::new("/d").join(format!("t-{index}")).into(),
         config: log_config(&topic, 86_400_000).into(),
@@ -23,7 +23,7 @@ pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: false,
     };
-    let log = Log::create(Arc::new(disk.clone()), options).expect("a valid fixture");
+    let log = Log::create(Arc::new(disk.clone()), options).expect("the test fixture should be valid");
     let replica = Replica::new(NodeId(1), true, Offset::ZERO, Offset::ZERO);
     let dir_context = Arc::new(LogDirContext {
         dir: 0,
@@ -54,12 +54,15 @@ pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replic
 pub fn replace_log(partition: &Arc<Partition>) {
     let epoch = LeaderEpoch(1);
     elect(partition, 2, epoch.0, (2, 2));
-    let to = partition.prepare_truncation(epoch, (LeaderEpoch(0), Offset::ZERO)).expect("a valid fixture");
-    partition.truncate_to(epoch, to).expect("a valid fixture");
+    let to =
+        partition.prepare_truncation(epoch, (LeaderEpoch(0), Offset::ZERO)).expect("the test fixture should be valid");
+    partition.truncate_to(epoch, to).expect("the test fixture should be valid");
     let mut copied = batch();
     // The leader epoch follows the base offset and the length, outside of the checksum.
     copied[12..16].copy_from_slice(&epoch.0.to_be_bytes());
-    partition.append_as_follower(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0)).expect("a valid fixture");
+    partition
+        .append_as_follower(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0))
+        .expect("the test fixture should be valid");
 }
 
 /// Runs the committer until its queue is empty. A commit failure fails all partitions, as a log directory's handle

@@ -54,7 +54,11 @@ fn batch_is_acknowledged_only_if_it_survives_leader_change() {
     elect(&partition, 1, 2, (1, 1));
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
     assert!(run_group_commit(&disk, &committer));
-    assert_eq!(partition.is_committed(records_below(1)), Ok(true), "it survived the change of leaders");
+    assert_eq!(
+        partition.is_committed(records_below(1)),
+        Ok(true),
+        "the record should stay committed after the leader change"
+    );
     for lost in [records_below(2), records_below(3)] {
         assert_eq!(partition.is_committed(lost).unwrap_err().code, ErrorCode::NotLeaderOrFollower, "{lost:?}");
     }
@@ -124,7 +128,7 @@ fn deleted_records_remain_until_log_start_is_checkpointed() {
     assert_eq!(all[0].checkpoints().log_start, Offset(1));
     let retained =
         all[0].on_log_start_checkpointed(0, &OffsetCheckpoint(BTreeMap::from([(all[0].tp.clone(), Offset(1))])));
-    assert!(retained.is_none(), "a few bytes are not worth a new segment");
+    assert!(retained.is_none(), "a few deleted bytes should not cause a segment roll");
     assert_eq!(all[0].log_start_offset(), Offset(1));
 }
 
@@ -185,7 +189,7 @@ fn acks_1_records_commit_when_awaited_or_at_lag_bound() {
             .unwrap();
     };
     append(1);
-    assert!(!run_group_commit(&disk, &committer), "nobody waits");
+    assert!(!run_group_commit(&disk, &committer), "no commit should run while no request is waiting");
     clock.advance(LAG_MS_MAX.unsigned_abs());
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(1));
@@ -222,14 +226,14 @@ fn topic_durability_can_change_during_writes() {
     };
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
     set("pagecache");
-    assert_eq!(partition.high_watermark(), Offset(1), "what is written is visible");
+    assert_eq!(partition.high_watermark(), Offset(1), "written records should be visible with pagecache durability");
     assert!(run_group_commit(&disk, &committer));
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
     assert_eq!(partition.high_watermark(), Offset(2));
     assert!(!run_group_commit(&disk, &committer));
     set("fsync");
-    assert_eq!(partition.high_watermark(), Offset(2), "what was shown stays shown");
-    assert!(run_group_commit(&disk, &committer), "and is synced at once");
+    assert_eq!(partition.high_watermark(), Offset(2), "visible records should stay visible");
+    assert!(run_group_commit(&disk, &committer), "the switch to fsync should trigger a commit immediately");
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
     assert_eq!(partition.high_watermark(), Offset(2));
     assert!(run_group_commit(&disk, &committer));
@@ -252,12 +256,12 @@ fn min_insync_replicas_is_capped_at_replication_factor() {
         partition.append_produced(&batch, acks, None, Timestamp(0)).map(drop).map_err(|error| error.code)
     };
     assert_eq!(append(1, 1, -1), Ok(()));
-    assert!(partition.append_internal(&bytes, Timestamp(0)).is_ok(), "as what groups write");
+    assert!(partition.append_internal(&bytes, Timestamp(0)).is_ok(), "an internal append should succeed too");
     assert_eq!(append(2, 2, -1), Ok(()));
     assert_eq!(append(5, 3, -1), Ok(()));
     let rejected = Err(ErrorCode::NotEnoughReplicas);
     assert_eq!((append(2, 1, -1), append(5, 2, -1)), (rejected, rejected));
-    assert_eq!(append(5, 2, 1), Ok(()), "who does not wait for all may write");
+    assert_eq!(append(5, 2, 1), Ok(()), "acks=1 should be accepted under min ISR");
 }
 
 #[test]
@@ -270,7 +274,7 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     let batch = ValidBatch::internal(&bytes).unwrap();
     for partition in &all {
         partition.append_produced(&batch, -1, None, Timestamp(0)).unwrap();
-        assert!(!run_group_commit(&disk, &committer), "who appends has not said that this is all");
+        assert!(!run_group_commit(&disk, &committer), "an append alone should not request a commit");
     }
     let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
     signal.wake_after(all.len());
@@ -282,7 +286,7 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     let mut notified = std::pin::pin!(signal.notified());
     let mut cx = Context::from_waker(Waker::noop());
     assert!(notified.as_mut().poll(&mut cx).is_pending());
-    let mut group_commit = committer.start_commit().expect("all are asked for");
+    let mut group_commit = committer.start_commit().expect("a commit should have been requested for all partitions");
     group_commit.sync(&|tickets| {
         assert_eq!(tickets.len(), all.len());
         Ok(())
@@ -309,7 +313,7 @@ fn signal_wakes_on_last_expected_notification() {
     let (signal, mut cx) = (Signal::default(), Context::from_waker(Waker::noop()));
     let mut woken = || std::pin::pin!(signal.notified()).poll(&mut cx).is_ready();
     signal.notify_one();
-    assert!(woken(), "nobody else is awaited");
+    assert!(woken(), "one notification should wake the signal by default");
     signal.wake_after(3);
     signal.notify_one();
     signal.notify_one();
@@ -317,7 +321,7 @@ fn signal_wakes_on_last_expected_notification() {
     signal.notify_one();
     assert!(woken() && !woken());
     signal.notify_one();
-    assert!(woken(), "and whoever tells after that");
+    assert!(woken(), "any later notification should wake the signal again");
 }
 
 /// Returns a partition with one committed record whose topic is deleted and whose directory is renamed, as a handler
@@ -343,7 +347,7 @@ fn late_produce_to_deleted_topic_does_not_fail_log_dir() {
     let error = old.append_produced(&ValidBatch::internal(&bytes).unwrap(), 1, None, Timestamp(0)).unwrap_err();
     assert_eq!(error.code, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(old.append_internal(&bytes, Timestamp(0)).unwrap_err().code, ErrorCode::UnknownTopicOrPartition);
-    assert!(committer.start_commit().is_none(), "nothing is to be committed, and nothing has failed");
+    assert!(committer.start_commit().is_none(), "there should be nothing to commit and no failure");
 }
 
 #[test]

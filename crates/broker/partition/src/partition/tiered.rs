@@ -197,7 +197,7 @@ impl Partition {
         self.lock().awaits_remote_state = false;
     }
 
-    /// Restarts the log like [`Partition::begin_tiered`], on a leader whose disk was replaced.
+    /// Restarts the log like [`Partition::restart_after_remote`], on a leader whose disk was replaced.
     pub fn restore_from_remote(
         &self,
         offset: Offset,

@@ -53,10 +53,10 @@ impl Signal {
         self.needs_recheck.swap(false, Ordering::AcqRel)
     }
 
-    /// Returns whether all expected notifications arrived and none was in doubt, so that the request's condition is
-    /// satisfied.
+    /// Returns whether all expected notifications arrived and none requires a recheck, so that the request's condition
+    /// is satisfied.
     pub fn is_fulfilled(&self) -> bool {
-        // A partition sets the doubt flag before it notifies, so the count must be read first.
+        // A partition sets `needs_recheck` before it notifies, so the count must be read first.
         self.remaining.load(Ordering::Acquire) == 0 && !self.needs_recheck.load(Ordering::Acquire)
     }
 

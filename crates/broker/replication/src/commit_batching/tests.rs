@@ -13,7 +13,7 @@ fn delay_ends_when_as_many_requests_wait_as_before_commit() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
     assert_eq!(policy.on_commit(at_micros(ROUND_US), 5, 0), Some(at_micros(3 * ROUND_US)));
     assert!(!policy.try_end_delay(at_micros(ROUND_US + 100), 4) && policy.is_delaying());
-    assert_eq!(policy.on_commit(at_micros(ROUND_US + 150), 4, 0), None, "a commit within a hold does not lengthen it");
+    assert_eq!(policy.on_commit(at_micros(ROUND_US + 150), 4, 0), None, "a commit during a delay should not extend it");
     assert!(policy.try_end_delay(at_micros(ROUND_US + 200), 5) && !policy.is_delaying());
     assert_eq!(policy.on_commit(at_micros(2 * ROUND_US + 200), 5, 0), Some(at_micros(4 * ROUND_US + 200)));
 }
@@ -59,20 +59,21 @@ fn only_failed_batching_that_delayed_a_request_increases_backoff() {
 #[test]
 fn late_deep_pipeline_is_batched_again_immediately() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
-    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a hold");
+    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a delay should start");
     for _ in 0..5 {
         assert!(policy.try_end_delay(until, 8));
-        until = policy.on_commit(until, 64, 56).expect("no pause");
+        until = policy.on_commit(until, 64, 56).expect("batching should continue without a pause");
     }
 }
 
 #[test]
 fn backoff_ends_when_pipeline_reaches_its_depth_twice() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
-    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a hold");
+    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a delay should start");
     for _ in 0..2 {
         assert!(policy.try_end_delay(until, 8));
-        until = std::iter::repeat_with(|| policy.on_commit(until, 20, 10)).flatten().next().expect("a hold");
+        until =
+            std::iter::repeat_with(|| policy.on_commit(until, 20, 10)).flatten().next().expect("a delay should start");
     }
     assert!(policy.try_end_delay(until, 8));
     assert_eq!([6, 58].map(|left| policy.on_commit(until, 64, left).is_some()), [false, true]);
@@ -84,7 +85,7 @@ fn batching_backs_off_for_bursts_of_varying_size() {
     let (rounds, mut burst, mut misses) = (50_000, 64, 0);
     for round in 1..=rounds {
         let until = policy.on_commit(at_micros(round * 10 * ROUND_US), burst, 0);
-        burst = 12 + usize::try_from(rng.next_u64() % 200).expect("a small number");
+        burst = 12 + usize::try_from(rng.next_u64() % 200).expect("the number should fit in usize");
         if let Some(until) = until.filter(|_| !policy.try_end_delay(at_micros(round * 10 * ROUND_US), burst)) {
             misses += u64::from(policy.try_end_delay(until, burst));
         }
@@ -96,7 +97,7 @@ fn batching_backs_off_for_bursts_of_varying_size() {
 #[test]
 fn deep_pipeline_keeps_long_delay_after_one_miss_but_not_two() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
-    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a hold");
+    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a delay should start");
     let mut delay_after_miss = || {
         assert!(policy.try_end_delay(until, 8));
         let mut now = until;
@@ -135,6 +136,6 @@ fn open_load(per_round: u64) -> (u64, u64) {
 fn open_loop_requests_are_rarely_delayed() {
     for per_round in [1, 2, 5, 20, 80] {
         let (rounds, delays) = open_load(per_round);
-        assert!(delays > 0 && delays < rounds / 200, "{delays} holds with {per_round} requests a round");
+        assert!(delays > 0 && delays < rounds / 200, "{delays} delays with {per_round} requests per round");
     }
 }

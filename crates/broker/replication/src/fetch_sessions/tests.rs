@@ -86,7 +86,7 @@ fn session_epoch_id_and_topic_id_usage_are_validated() {
     let named = SessionRequest { uses_topic_ids: false, ..request(id, 1, &[]) };
     assert_eq!(code(&mut sessions, named), ErrorCode::FetchSessionTopicIdError);
     assert_eq!(sessions.start_fetch(Monotonic(0), request(id, -1, &[0])).unwrap().0, FetchKind::Sessionless);
-    assert!(sessions.is_empty(), "epoch -1 ends the session");
+    assert!(sessions.is_empty(), "epoch -1 should close the session");
 }
 
 #[test]
@@ -161,10 +161,18 @@ fn idle_partition_is_skipped_until_woken_or_requested() {
     sessions.mark_idle(id, [0, 1, 2].map(key).iter(), Monotonic(0), Duration::from_secs(5));
     assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), request(id, 1, &[])).unwrap().1), [3]);
     [1, 1, 3, 9].map(key).iter().for_each(|key| sessions.wake(id, key));
-    assert_eq!(indexes(&sessions.take_woken(id)), [1], "the waiting fetch has 3 already, and gets 1 once");
+    assert_eq!(
+        indexes(&sessions.take_woken(id)),
+        [1],
+        "partition 3 is already in the waiting fetch, and partition 1 should be returned once"
+    );
     assert_eq!(indexes(&sessions.take_woken(id)), []);
     assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), request(id, 2, &[0, 4])).unwrap().1), [0, 1, 3, 4]);
-    assert_eq!(indexes(&sessions.take_woken(id)), [], "the fetch has begun with them");
+    assert_eq!(
+        indexes(&sessions.take_woken(id)),
+        [],
+        "partitions that the fetch started with should not be reported as woken"
+    );
     let fewer = SessionRequest { forgotten: vec![key(0)], ..request(id, 3, &[]) };
     assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
 }
@@ -185,8 +193,14 @@ fn every_idle_partition_is_swept_within_two_periods() {
             active = indexes(&sessions.start_fetch(now, request(id, epoch, &[])).unwrap().1);
             active.iter().for_each(|index| seen_ms[*index as usize] = now_ms);
             reads += active.len();
-            assert!(seen_ms.iter().all(|seen| now_ms - seen <= 2 * PERIOD_MS), "{partitions} at {now_ms} ms");
+            assert!(
+                seen_ms.iter().all(|seen| now_ms - seen <= 2 * PERIOD_MS),
+                "an idle partition was not swept in time: {partitions} partitions, at {now_ms} ms"
+            );
         }
-        assert!(reads <= 10 * partitions as usize, "{reads} looks at {partitions} partitions in ten periods");
+        assert!(
+            reads <= 10 * partitions as usize,
+            "too many reads: {reads} for {partitions} partitions in ten periods"
+        );
     }
 }

@@ -23,7 +23,7 @@ fn sole_replica(fsync: bool) -> Replica {
     let (leader_epoch, partition_epoch) = (LeaderEpoch(3), 1);
     let decision = LeaderAndIsr { leader: NodeId(1), leader_epoch, partition_epoch, replicas: only.clone(), isr: only };
     assert!(replica.apply_leader_and_isr(Monotonic(0), &decision));
-    assert_eq!(replica.high_watermark(), Offset(10), "all that was found on disk is committed");
+    assert_eq!(replica.high_watermark(), Offset(10), "everything found on disk should be committed");
     replica
 }
 
@@ -67,7 +67,7 @@ fn high_watermark_never_decreases_on_durability_change() {
     assert!(!replica.has_unsynced_records());
     assert!(!replica.reconfigure(true, 1) && replica.has_unsynced_records());
     assert!(!replica.on_appended(Offset(30)));
-    assert_eq!(replica.high_watermark(), Offset(20), "it was shown, so it stays shown");
+    assert_eq!(replica.high_watermark(), Offset(20), "visible records should stay visible");
     assert!(!replica.on_durable(Offset(15)));
     assert!(replica.on_durable(Offset(25)));
     assert!(replica.reconfigure(false, 1));
@@ -83,7 +83,7 @@ fn leader_epoch_is_validated() {
     assert_eq!((code(&replica, 4), code(&replica, -1)), (Ok(()), Ok(())));
     assert!(
         !replica.apply_leader_and_isr(at_ms(1), &LeaderAndIsr { leader: NodeId(2), ..leader_and_isr(0, &[2]) }),
-        "an old one is no news"
+        "a stale state should be ignored"
     );
     let moved = LeaderAndIsr { leader: NodeId::NONE, leader_epoch: LeaderEpoch(5), ..leader_and_isr(2, &[1]) };
     assert!(replica.apply_leader_and_isr(at_ms(1), &moved));
@@ -102,11 +102,11 @@ fn min_isr_is_capped_at_replication_factor() {
 #[test]
 fn record_is_committed_when_whole_isr_has_it_on_disk() {
     let mut replica = leader(&[1, 2, 3]);
-    assert_eq!(replica.high_watermark(), Offset(7), "what the followers have is not known yet");
+    assert_eq!(replica.high_watermark(), Offset(7), "the followers' progress is not known yet");
     assert!(!replica.on_appended(Offset(20)));
     assert!(!replica.on_follower_fetch(at_ms(1), follower(2), Offset(20)));
     assert!(replica.on_follower_fetch(at_ms(1), follower(3), Offset(12)));
-    assert_eq!(replica.high_watermark(), Offset(10), "the leader's own disk has no more");
+    assert_eq!(replica.high_watermark(), Offset(10), "the high watermark should not exceed the leader's durable end");
     assert!(replica.on_durable(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(12));
 }
@@ -129,24 +129,28 @@ fn isr_shrinks_and_expands_one_proposal_at_a_time() {
     assert_eq!(
         replica.propose_isr(at_ms(2), LAG_MAX_MS, |_| true),
         None,
-        "it lacks records from before this leader's epoch"
+        "the follower lacks records from before this leader's epoch"
     );
     replica.on_follower_fetch(at_ms(3), follower(2), Offset(15));
     replica.on_follower_fetch(at_ms(3), follower(3), Offset(15));
     let proposal =
         IsrProposal { followers: vec![follower(2), follower(3)], leader_epoch: LeaderEpoch(4), partition_epoch: 1 };
     assert_eq!(replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true), Some(proposal));
-    assert_eq!(replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true), None, "it is under way");
+    assert_eq!(replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true), None, "a proposal is already pending");
     replica.on_follower_fetch(at_ms(4), follower(2), Offset(20));
-    assert_eq!(replica.high_watermark(), Offset(15), "r08: node 3 may be in sync by now");
-    assert!(!replica.on_proposal_rejected(0), "that was an earlier wish");
+    assert_eq!(replica.high_watermark(), Offset(15), "r08: node 3 may already be in the ISR");
+    assert!(!replica.on_proposal_rejected(0), "the rejection of an earlier proposal should be ignored");
     assert!(replica.on_proposal_rejected(1));
     assert_eq!(replica.high_watermark(), Offset(20));
     assert!(replica.apply_leader_and_isr(at_ms(5), &leader_and_isr(2, &[1, 2, 3])));
-    assert!(!replica.apply_leader_and_isr(at_ms(5), &leader_and_isr(2, &[1])), "it is known already");
+    assert!(
+        !replica.apply_leader_and_isr(at_ms(5), &leader_and_isr(2, &[1])),
+        "a partition epoch that was already applied should be ignored"
+    );
     replica.on_follower_fetch(at_ms(40_000), follower(2), Offset(20));
-    let proposal =
-        replica.propose_isr(at_ms(40_000), LAG_MAX_MS, |_| true).expect("node 3 has not asked for half a minute");
+    let proposal = replica
+        .propose_isr(at_ms(40_000), LAG_MAX_MS, |_| true)
+        .expect("node 3 should be removed after half a minute without a fetch");
     assert_eq!(proposal.followers, [follower(2)]);
 }
 
@@ -168,7 +172,7 @@ fn log_start_offset_gates_low_watermark_and_isr_expansion() {
     assert!(replica.can_join_isr(NodeId(3)) && replica.propose_isr(at_ms(1), LAG_MAX_MS, |_| true).is_some());
     assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)));
     replica.on_follower_log_start(NodeId(2), Offset(6));
-    assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)), "node 3 may be in sync by now");
+    assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)), "node 3 may already be in the ISR");
 }
 
 #[test]
@@ -178,7 +182,7 @@ fn follower_high_watermark_is_capped_at_its_log_end() {
     assert!(replica.on_fetch_response(Offset(5)) && replica.on_fetch_response(Offset(12)));
     assert_eq!(replica.high_watermark(), Offset(10));
     replica.on_appended(Offset(12));
-    assert_eq!(replica.fetch_offset(), Offset(10), "the leader may count on what is on disk only");
+    assert_eq!(replica.fetch_offset(), Offset(10), "the fetch offset should cover only what is on disk");
     replica.on_durable(Offset(12));
     assert_eq!(replica.fetch_offset(), Offset(12));
     assert_eq!(replica.propose_isr(at_ms(99_999), LAG_MAX_MS, |_| true), None);
@@ -197,7 +201,11 @@ fn read_replica_must_be_in_sync_and_have_the_record() {
     assert_eq!(replica.read_replicas(Offset(9)).count(), 0);
     assert_eq!(replica.lag(), 1);
     replica.on_follower_log_start(NodeId(2), Offset(5));
-    assert_eq!([4, 5].map(|offset| replica.read_replicas(Offset(offset)).count()), [0, 1], "it has deleted more");
+    assert_eq!(
+        [4, 5].map(|offset| replica.read_replicas(Offset(offset)).count()),
+        [0, 1],
+        "a follower should not serve an offset that it has deleted"
+    );
 }
 
 #[test]
@@ -214,7 +222,11 @@ fn follower_fetches_past_durable_end_only_while_catching_up() {
     ));
     assert_eq!(elsewhere.fetch_offset(), Offset(10), "another leader may have a lower high watermark");
     replica.on_appended(Offset(50));
-    assert_eq!(replica.fetch_offset(), Offset(10), "from 50 it would be admitted to the ISR");
+    assert_eq!(
+        replica.fetch_offset(),
+        Offset(10),
+        "fetching from 50 would admit the follower to the ISR before its records are on disk"
+    );
     replica.on_durable(Offset(50));
     assert_eq!(replica.fetch_offset(), Offset(50));
 }
@@ -223,12 +235,15 @@ fn follower_fetches_past_durable_end_only_while_catching_up() {
 fn follower_is_fully_caught_up_only_if_in_sync_and_all_records_committed() {
     let mut replica = leader(&[1, 2]);
     replica.on_follower_fetch(at_ms(0), follower(3), Offset(10));
-    assert!(!replica.is_fully_caught_up(NodeId(2)), "it has not fetched");
+    assert!(!replica.is_fully_caught_up(NodeId(2)), "node 2 has not fetched yet");
     replica.on_follower_fetch(at_ms(0), follower(2), Offset(10));
-    assert!(replica.is_fully_caught_up(NodeId(2)) && !replica.is_fully_caught_up(NodeId(3)), "3 has yet to join");
+    assert!(
+        replica.is_fully_caught_up(NodeId(2)) && !replica.is_fully_caught_up(NodeId(3)),
+        "node 3 has not joined the ISR yet"
+    );
     replica.on_appended(Offset(11));
     replica.on_follower_fetch(at_ms(0), follower(2), Offset(11));
-    assert!(!replica.is_fully_caught_up(NodeId(2)), "it has yet to hear that the record is committed");
+    assert!(!replica.is_fully_caught_up(NodeId(2)), "node 2 has not learned yet that the record is committed");
     replica.on_durable(Offset(11));
     assert!(replica.is_fully_caught_up(NodeId(2)));
 }
@@ -246,5 +261,9 @@ fn dead_caught_up_follower_does_not_block_isr_expansion() {
     };
     assert_eq!(proposed_isr(&replica, 2, 3), Some(vec![follower(2)]));
     replica.on_follower_fetch(at_ms(LAG_MAX_MS), follower(2), Offset(10));
-    assert_eq!(proposed_isr(&replica, LAG_MAX_MS + 1, -1), Some(vec![follower(2)]), "node 3 fetches no more");
+    assert_eq!(
+        proposed_isr(&replica, LAG_MAX_MS + 1, -1),
+        Some(vec![follower(2)]),
+        "node 3 has stopped fetching and should not be proposed"
+    );
 }

@@ -281,7 +281,7 @@ fn quorum_dependencies(
     connections: &PeerConnections,
 ) -> QuorumDependencies {
     let metadata_dir = handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
-    let metadata_dir = metadata_dir.expect("the metadata dir is one of the node's");
+    let metadata_dir = metadata_dir.expect("the metadata directory should be one of the node's log directories");
     let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.write_ahead));
     let (peers, voter_change_peers) = (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarding));
     QuorumDependencies { committer, write_ahead: wal, clock: Arc::clone(clock), peers, voter_change_peers }

@@ -105,7 +105,7 @@ impl Dirs {
             match partition {
                 PartitionDir::Live(_) if name == METADATA_DIR => {}
                 PartitionDir::Live(tp) if !is_canonical(name, tp) => {
-                    tracing::warn!(name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
+                    tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
                 }
                 PartitionDir::Live(tp) => {
                     let (log_start, compacted_to) =
@@ -135,12 +135,12 @@ impl Dirs {
                     });
                 }
                 PartitionDir::Stray(tp) => {
-                    tracing::warn!(partition = %tp, name, "a folder that is not in use is left alone");
+                    tracing::warn!(partition = %tp, name, "ignoring a stray partition directory");
                 }
             }
         }
         for name in &state.unknown {
-            tracing::warn!(name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
+            tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
         }
         // A crash may have occurred between a topic's deletion and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
@@ -246,11 +246,14 @@ fn cluster_id<'d>(config: &NodeConfig, dirs: impl Iterator<Item = &'d LogDir>) -
     for dir in dirs {
         let (path, meta) = (dir.path().display(), dir.meta());
         if meta.node_id != config.node_id {
-            let reason = format!("{path} belongs to node {}, this is node {}", meta.node_id, config.node_id);
+            let reason = format!("{path} belongs to node {}, but this is node {}", meta.node_id, config.node_id);
             return Err(StartError::Configuration(reason));
         }
         if !cluster_id.is_empty() && cluster_id != meta.cluster_id {
-            let reason = format!("{path} belongs to cluster {}, another log dir to {cluster_id}", meta.cluster_id);
+            let reason = format!(
+                "{path} belongs to cluster {}, but another log directory belongs to cluster {cluster_id}",
+                meta.cluster_id
+            );
             return Err(StartError::Configuration(reason));
         }
         cluster_id.clone_from(&meta.cluster_id);
@@ -273,20 +276,20 @@ fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
     let dir_path = dir.path().display();
     if clean {
         if dir.remove_stale_wal()? {
-            tracing::warn!(dir = %dir_path, "discarded a write-ahead file: another program shut this log dir down cleanly after it was written");
+            tracing::warn!(dir = %dir_path, "discarded a stale write-ahead file: another process shut this log directory down cleanly after it was written");
         }
         return Ok(());
     }
     let partition_log::WalReplayStats { blocks, bytes, segments, skipped_segments } = dir.replay_wal()?;
     if blocks > 0 {
-        tracing::info!(dir = %dir_path, blocks, bytes, segments, "put back what was durable in the write-ahead file only");
+        tracing::info!(dir = %dir_path, blocks, bytes, segments, "recovered records from the write-ahead file");
     }
     for reason in skipped_segments.iter().take(MAX_SKIPPED_SEGMENT_WARNINGS) {
-        tracing::error!(dir = %dir_path, %reason, "records of the write-ahead file were not put back: another program went on with the log without them");
+        tracing::error!(dir = %dir_path, %reason, "could not recover records from the write-ahead file: another process continued the log without them");
     }
     if !skipped_segments.is_empty() {
         let file = dir.path().join(partition_log::STALE_WAL_FILE);
-        tracing::error!(segments = skipped_segments.len(), file = %file.display(), "the write-ahead file is kept: it holds records that were confirmed");
+        tracing::error!(segments = skipped_segments.len(), file = %file.display(), "keeping the write-ahead file because it holds acknowledged records that were not recovered");
     }
     Ok(())
 }

@@ -115,7 +115,7 @@ struct RealClock {
 }
 
 impl RealClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the one place where the node's clock is made")]
+    #[expect(clippy::disallowed_methods, reason = "this is the only place where the node's clock is created")]
     fn start() -> Self {
         let nanos = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::from(since.subsec_nanos()));
         Self { start: Instant::now(), start_nanos: nanos }
@@ -123,7 +123,7 @@ impl RealClock {
 }
 
 impl Clock for RealClock {
-    #[expect(clippy::disallowed_methods, reason = "the node's clock is real here")]
+    #[expect(clippy::disallowed_methods, reason = "this is the node's real clock implementation")]
     fn wall(&self) -> Timestamp {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         Timestamp(since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX)))

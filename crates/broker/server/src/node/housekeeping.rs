@@ -127,7 +127,7 @@ impl HousekeepingState {
     fn snapshot(&self, wall: Timestamp) {
         let policy = SnapshotPolicy::from_config(&self.broker.context.config);
         if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy) {
-            tracing::error!(%error, "the snapshot of the metadata could not be written");
+            tracing::error!(%error, "failed to write a metadata snapshot");
         }
     }
 

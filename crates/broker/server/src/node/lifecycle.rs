@@ -3,9 +3,9 @@
 //! Each step handles the controller's response and sends the next request, without blocking. A quorum's only voter is
 //! registered during startup and begins in the serving stage. Stage transitions:
 //!
-//! - Starting to serving: a heartbeat response reports that the broker is unfenced.
-//! - Serving to leaving: controlled shutdown starts.
-//! - Leaving to free: a heartbeat response allows the broker to shut down.
+//! - `STARTING` to `SERVING`: a heartbeat response reports that the broker is unfenced.
+//! - `SERVING` to `CONTROLLED_SHUTDOWN`: controlled shutdown starts.
+//! - `CONTROLLED_SHUTDOWN` to `SHUTDOWN_APPROVED`: a heartbeat response allows the broker to shut down.
 
 mod controller_registrar;
 mod registration_deadlines;
@@ -166,7 +166,7 @@ impl Lifecycle {
             is_starting.then(|| self.broker.context.config.get_i64("initial.broker.registration.timeout.ms"));
         match self.deadlines.on_failure(now, failure.code, limit_ms) {
             FailureAction::Wait => {}
-            FailureAction::Warn => tracing::warn!(why = %failure.message, "this node waits for its controller"),
+            FailureAction::Warn => tracing::warn!(why = %failure.message, "waiting for the controller"),
             FailureAction::GiveUp => {
                 self.broker.context.halt.set(format!("the node failed to join the cluster: {}", failure.message))
             }
@@ -182,14 +182,14 @@ impl Lifecycle {
                 let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
                 let holder = image.broker(node).and_then(|holder| holder.record.end_points.first());
                 let at = holder.map_or_else(String::new, |at| format!(" at {}:{}", at.host, at.port));
-                format!("another broker{at} has node.id {node}: give each node an id of its own")
+                format!("another broker{at} has node.id {node}; give each node a unique ID")
             }
             (_, Some(error)) => return Some(error.clone()),
             (ErrorCode::UnsupportedVersion, None) => {
                 "this version does not support one of the cluster's feature levels; see `thalweg cluster features`"
                     .to_owned()
             }
-            (_, None) => format!("the controller answers {}", code.name()),
+            (_, None) => format!("the controller returned {}", code.name()),
         };
         Some(ApiError::new(code, reason))
     }
@@ -299,7 +299,7 @@ impl Lifecycle {
             }
             // The controller has no registration for this broker, or has one for another incarnation.
             (_, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
-                tracing::warn!(?code, "the controller does not know this broker: it registers again");
+                tracing::warn!(?code, "the controller does not recognize this broker; registering again");
                 self.stage = Stage::New;
                 self.next = now;
             }

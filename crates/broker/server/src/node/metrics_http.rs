@@ -102,7 +102,8 @@ mod tests {
     async fn s49_idle_connections_do_not_block_health_probes() {
         let (clock, metrics) = (crate::Environment::real().clock, Arc::default());
         let observed = MonitoredNode::new(Arc::new(RecoveryProgress::new(clock, metrics)));
-        let service = start("127.0.0.1:0", Arc::new(observed)).expect("loopback").expect("a listener");
+        let service =
+            start("127.0.0.1:0", Arc::new(observed)).expect("loopback").expect("the listener should be running");
         let mut idle_connections = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
             idle_connections.push(TcpStream::connect(service.address()).await.expect("connects"));
@@ -110,11 +111,15 @@ mod tests {
         let mut probe = TcpStream::connect(service.address()).await.expect("connects");
         probe.write_all(b"GET /healthz HTTP/1.1\r\n\r\n").await.expect("sends");
         let mut response = String::new();
-        probe.read_to_string(&mut response).await.expect("gets a response");
+        probe.read_to_string(&mut response).await.expect("the probe should get a response");
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
         // The newest idle connection is still open, so the probe did not wait for the others to time out.
         let last = idle_connections.last().expect("many").try_read(&mut [0]);
         assert_eq!(last.map_err(|error| error.kind()), Err(std::io::ErrorKind::WouldBlock));
-        assert_eq!(idle_connections[0].read(&mut [0]).await.ok().unwrap_or(0), 0, "the oldest was closed");
+        assert_eq!(
+            idle_connections[0].read(&mut [0]).await.ok().unwrap_or(0),
+            0,
+            "the oldest connection should be closed"
+        );
     }
 }

@@ -1,5 +1,5 @@
 //! Scheduling priority of the node's background threads.
-#![expect(unsafe_code, reason = "a system call that no safe crate offers")]
+#![expect(unsafe_code, reason = "no safe crate wraps this system call")]
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -60,7 +60,10 @@ fn enter_sched_idle() {
 
 /// Returns whether a thread can leave `SCHED_IDLE` again, which needs privileges or a sufficient `RLIMIT_NICE`. Tested
 /// once on a throwaway thread.
-#[expect(clippy::disallowed_methods, reason = "a thread that ends at once, for what it does may not be undone")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a short-lived probe thread, because its priority change may be irreversible"
+)]
 fn can_leave_sched_idle() -> bool {
     static CAN_LEAVE_IDLE: OnceLock<bool> = OnceLock::new();
     let tried = || {
@@ -86,7 +89,10 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "a thread of its own, since its priority changes")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the test needs its own thread because it changes the thread's priority"
+    )]
     fn thread_lowers_priority_and_returns_from_idle_policy() {
         let seen = std::thread::spawn(|| {
             let start = current_policy_and_nice();

@@ -49,7 +49,7 @@ impl ServiceHost {
     /// Records a decision of the service `api` in the audit log.
     pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
         let Action { principal, host, operation, resource } = *action;
-        let (client_id, listener, decision_reason) = ("", "HTTP", &"of the ACLs on the topic or the cluster");
+        let (client_id, listener, decision_reason) = ("", "HTTP", &"decided by the ACLs on the topic or the cluster");
         let decision =
             AuditEvent { principal, host, client_id, listener, api, operation, resource, is_allowed, decision_reason };
         self.broker.authorization.audit.record_external(&decision);

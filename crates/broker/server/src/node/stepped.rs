@@ -129,7 +129,7 @@ impl SteppedNode {
     /// Panics if the node is not a broker.
     pub fn connect(&mut self, remote: SocketAddr) -> SteppedConnection {
         let for_clients = self.addresses.iter().position(|(listener, _)| !listener.is_controller);
-        self.connect_to_listener(for_clients.expect("a broker has a listener for clients"), remote)
+        self.connect_to_listener(for_clients.expect("a broker should have a client listener"), remote)
     }
 
     /// Opens a connection from `remote` on the listener with this port. Returns `None` if there is no such listener.
@@ -246,8 +246,8 @@ impl SteppedNode {
         self.pending_commits.len()
     }
 
-    /// Runs step 1 of a group commit: collects the members' pending writes. Returns true if a commit is in progress,
-    /// including an unfinished earlier one.
+    /// Runs step 1 of a group commit: collects the pending writes of the participating logs. Returns true if a commit
+    /// is in progress, including an unfinished earlier one.
     pub fn begin_commit(&mut self, dir: usize) -> bool {
         if self.pending_commits[dir].is_none() {
             self.pending_commits[dir] = self.broker.replica_manager.log_dirs[dir].committer.start_commit();
@@ -266,7 +266,7 @@ impl SteppedNode {
         }
     }
 
-    /// Runs step 3 of a group commit: notifies the members.
+    /// Runs step 3 of a group commit: notifies the participating logs.
     pub fn finish_commit(&mut self, dir: usize) {
         if let Some(round) = self.pending_commits[dir].take() {
             let handle = &self.broker.replica_manager.log_dirs[dir];
@@ -326,7 +326,7 @@ impl SteppedNode {
         stop
     }
 
-    /// Performs one pending cold read. Returns false if there is none.
+    /// Performs one pending read of data that is not in the page cache. Returns false if there is none.
     pub fn run_cold_read(&mut self) -> bool {
         self.broker.replica_manager.cold_reads.read_one()
     }

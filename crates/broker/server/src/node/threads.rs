@@ -25,7 +25,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// Number of threads that read cold ranges into memory. More would only add disk seeks.
+/// Number of threads that read file ranges that are not in the page cache. More would only add disk seeks.
 const COLD_READ_THREADS: usize = 2;
 /// Interval between housekeeping ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -384,7 +384,7 @@ fn run_event_loop(
 ) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return broker.context.halt.set(format!("an event loop cannot be made: {error}")),
+        Err(error) => return broker.context.halt.set(format!("failed to create an event loop: {error}")),
     };
     let tasks = tokio::task::LocalSet::new();
     let service = Rc::new(NodeService::new(Arc::clone(broker)));

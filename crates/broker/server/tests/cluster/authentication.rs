@@ -60,7 +60,7 @@ pub(crate) fn security(protocol: &str, mechanism: &str, user: &str, password: &s
             _ => return None,
         })
     };
-    ClientSecurity::read(&value).expect("the configs are in order").expect("it is protected")
+    ClientSecurity::read(&value).expect("the security configs should be valid").expect("TLS or SASL should be enabled")
 }
 
 pub(crate) fn options(security: Arc<ClientSecurity>) -> ClientOptions {
@@ -69,7 +69,7 @@ pub(crate) fn options(security: Arc<ClientSecurity>) -> ClientOptions {
 }
 
 async fn scram_user(client: &Client, name: &str, password: &str) {
-    let rounds = NonZeroU32::new(4096).expect("it is not 0");
+    let rounds = NonZeroU32::new(4096).expect("4096 is not zero");
     let salted = ScramHash::Sha256.salted_password(password, b"salt", rounds);
     let user = ScramCredentialUpsertion {
         name: name.into(),
@@ -81,9 +81,9 @@ async fn scram_user(client: &Client, name: &str, password: &str) {
     };
     let request =
         AlterUserScramCredentialsRequest { upsertions: vec![user], ..AlterUserScramCredentialsRequest::default() };
-    let channel = client.controller_channel().await.expect("there is a controller");
-    let frame = client.send(&channel, &request).await.expect("it is answered");
-    assert_eq!(frame.decode().expect("it can be read").results[0].error_code, 0);
+    let channel = client.controller_channel().await.expect("the client should connect to the controller");
+    let frame = client.send(&channel, &request).await.expect("the request should get a response");
+    assert_eq!(frame.decode().expect("the response should decode").results[0].error_code, 0);
 }
 
 #[tokio::test]
@@ -93,9 +93,13 @@ async fn nodes_and_clients_authenticate_over_tls() {
     let alice = options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
     let bootstrap = cluster.bootstrap();
     let connect = Client::connect(&bootstrap, alice);
-    let client = tokio::time::timeout(TIMEOUT, connect).await.expect("in time").expect("she is known");
+    let client = tokio::time::timeout(TIMEOUT, connect)
+        .await
+        .expect("the operation should not time out")
+        .expect("alice should authenticate");
     create_topic(&client, "t", 1).await;
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     produce(&producer, "t", 0..10).await;
     cluster.kill(1).await;
     produce(&producer, "t", 10..20).await;
@@ -104,16 +108,18 @@ async fn nodes_and_clients_authenticate_over_tls() {
     // A user created through one node can authenticate on all nodes.
     scram_user(&client, "bob", "bob-secret").await;
     let bob = options(security("SASL_SSL", "SCRAM-SHA-256", "bob", "bob-secret"));
-    let client = Client::connect(&cluster.bootstrap(), bob).await.expect("he is known");
+    let client = Client::connect(&cluster.bootstrap(), bob).await.expect("bob should authenticate");
     for node in [2, 3] {
-        super::nodes::wait_until("the node knows bob", async || client.channel(PoolId::SHARED, node).await.is_ok())
-            .await;
+        super::nodes::wait_until("bob can authenticate on the node", async || {
+            client.channel(PoolId::SHARED, node).await.is_ok()
+        })
+        .await;
     }
     // S45: sensitive configs are never returned.
     let described = Admin::new(client).describe_configs(&ConfigResource::Broker(Some(2))).await;
-    let described = described.expect("the node tells its configs");
+    let described = described.expect("DescribeConfigs should succeed");
     let password = described.iter().find(|entry| entry.name == "ssl.keystore.password");
-    assert_eq!(password.expect("it is set").value, None);
+    assert_eq!(password.expect("the config should be listed").value, None);
 }
 
 /// Starts a node that requires SASL, and opens an unauthenticated connection to it.
@@ -121,21 +127,22 @@ async fn connect_unauthenticated(name: &str) -> (Cluster, Channel) {
     let cluster = Cluster::start_with(name, 1, 1, SASL_PLAINTEXT_CONFIGS);
     cluster.wait_ready().await;
     let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await;
-    (cluster, channel.expect("everybody may ask for versions"))
+    (cluster, channel.expect("ApiVersions should not require authentication"))
 }
 
 pub(crate) async fn handshake(channel: &Channel, mechanism: &str) -> ErrorCode {
     let request = SaslHandshakeRequest { mechanism: mechanism.into() };
-    let frame = channel.send(&request, 1).await.expect("it is answered");
-    ErrorCode::from_code(frame.decode().expect("it can be read").error_code).expect("a known error")
+    let frame = channel.send(&request, 1).await.expect("the request should get a response");
+    ErrorCode::from_code(frame.decode().expect("the response should decode").error_code)
+        .expect("the error code should be known")
 }
 
 /// Sends SaslAuthenticate and returns the error code, error message and session lifetime.
 async fn authenticate(channel: &Channel, message: &[u8]) -> (ErrorCode, Option<String>, i64) {
     let request = SaslAuthenticateRequest { auth_bytes: message.into(), ..SaslAuthenticateRequest::default() };
-    let frame = channel.send(&request, 2).await.expect("it is answered");
-    let response = frame.decode().expect("it can be read");
-    let code = ErrorCode::from_code(response.error_code).expect("a known error");
+    let frame = channel.send(&request, 2).await.expect("the request should get a response");
+    let response = frame.decode().expect("the response should decode");
+    let code = ErrorCode::from_code(response.error_code).expect("the error code should be known");
     (code, response.error_message.map(|text| text.into_owned()), response.session_lifetime_ms)
 }
 
@@ -150,7 +157,9 @@ const ALICE_PLAIN_TOKEN: &[u8] = b"\0alice\0alice-secret";
 async fn s11_s33_unauthenticated_client_gets_no_data() {
     let (cluster, channel) = connect_unauthenticated("login-stranger").await;
     assert!(matches!(send_metadata_request(&channel).await, Err(ChannelError::Closed { .. })));
-    let connect = async || Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("it answers");
+    let connect = async || {
+        Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("the connection should open")
+    };
     let channel = connect().await;
     assert_eq!(handshake(&channel, "SCRAM-SHA-512").await, ErrorCode::UnsupportedSaslMechanism);
     assert!(send_metadata_request(&channel).await.is_err());
@@ -162,7 +171,7 @@ async fn s11_s33_unauthenticated_client_gets_no_data() {
     assert_eq!(authenticate(&channel, ALICE_PLAIN_TOKEN).await.0, ErrorCode::IllegalSaslState);
     assert!(send_metadata_request(&channel).await.is_err());
     // S01: before authentication, frames are limited to the size that a SASL exchange needs.
-    let mut stream = TcpStream::connect(cluster.bootstrap()).await.expect("it listens");
+    let mut stream = TcpStream::connect(cluster.bootstrap()).await.expect("the node should accept connections");
     stream.write_i32(600_000).await.expect("writes");
     assert_eq!(stream.read(&mut [0; 1]).await.unwrap_or(0), 0);
 }
@@ -172,14 +181,19 @@ async fn s11_s33_unauthenticated_client_gets_no_data() {
 async fn s26_failed_authentication_is_delayed_and_uniform() {
     let (cluster, _) = connect_unauthenticated("login-guesses").await;
     for guess in [&b"\0alice\0wrong"[..], b"\0carol\0alice-secret"] {
-        let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("it answers");
+        let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default())
+            .await
+            .expect("the connection should open");
         assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
         let started = tokio::time::Instant::now();
         let (code, text, _) = authenticate(&channel, guess).await;
-        assert!(started.elapsed() >= Duration::from_millis(250), "the configured delay is a least time");
+        assert!(
+            started.elapsed() >= Duration::from_millis(250),
+            "the response should take at least the configured delay"
+        );
         assert_eq!(code, ErrorCode::SaslAuthenticationFailed);
         assert_eq!(text.as_deref(), Some("Authentication failed: Invalid username or password"));
-        assert!(send_metadata_request(&channel).await.is_err(), "the connection is closed");
+        assert!(send_metadata_request(&channel).await.is_err(), "the connection should be closed");
     }
 }
 
@@ -191,7 +205,7 @@ async fn s32_reauthentication_cannot_change_principal() {
         assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
         let (code, _, lifetime_ms) = authenticate(&channel, ALICE_PLAIN_TOKEN).await;
         assert_eq!((code, lifetime_ms), (ErrorCode::None, 3_600_000));
-        send_metadata_request(&channel).await.expect("she has logged in");
+        send_metadata_request(&channel).await.expect("the authenticated client should be served");
     }
     assert_eq!(authenticate(&channel, ALICE_PLAIN_TOKEN).await.0, ErrorCode::IllegalSaslState);
     assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
@@ -209,23 +223,24 @@ async fn kafka_4_4_0_rejects_rapid_reauthentication_that_we_accept() {
     for _ in 0..5 {
         assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
         assert_eq!(authenticate(&channel, ALICE_PLAIN_TOKEN).await.0, ErrorCode::None);
-        send_metadata_request(&channel).await.expect("she has logged in");
+        send_metadata_request(&channel).await.expect("the authenticated client should be served");
     }
 }
 
 /// Authenticates a connection with SCRAM. Returns the session lifetime or the error.
 pub(crate) async fn scram_login(channel: &Channel, credentials: &Credentials) -> Result<i64, ErrorCode> {
     assert_eq!(handshake(channel, "SCRAM-SHA-256").await, ErrorCode::None);
-    let mut login = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), credentials, "n0nce").expect("a login");
+    let mut login = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), credentials, "n0nce")
+        .expect("the SCRAM exchange should start");
     let mut auth_bytes = login.first_message();
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: auth_bytes.into(), ..SaslAuthenticateRequest::default() };
-        let frame = channel.send(&request, 2).await.expect("it is answered");
-        let response = frame.decode().expect("it can be read");
+        let frame = channel.send(&request, 2).await.expect("the request should get a response");
+        let response = frame.decode().expect("the response should decode");
         if response.error_code != 0 {
-            return Err(ErrorCode::from_code(response.error_code).expect("a known error"));
+            return Err(ErrorCode::from_code(response.error_code).expect("the error code should be known"));
         }
-        match login.respond(&response.auth_bytes).expect("the node knows the password") {
+        match login.respond(&response.auth_bytes).expect("the server's SCRAM message should be valid") {
             Some(next) => auth_bytes = next,
             None => return Ok(response.session_lifetime_ms),
         }
@@ -243,37 +258,38 @@ async fn kafka_4_4_0_deleted_user_stays_until_reauthentication() {
     );
     cluster.wait_ready().await;
     let admin = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let admin = Client::connect(&cluster.bootstrap(), admin).await.expect("she is known");
+    let admin = Client::connect(&cluster.bootstrap(), admin).await.expect("alice should authenticate");
     scram_user(&admin, "bob", "bob-secret").await;
     let bob = Credentials::Password { user: "bob".into(), password: Secret::new("bob-secret"), is_token: false };
-    let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("it answers");
+    let channel =
+        Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("the connection should open");
     assert_eq!(scram_login(&channel, &bob).await, Ok(3_600_000));
     let deletion = ScramCredentialDeletion { name: "bob".into(), mechanism: 1, ..ScramCredentialDeletion::default() };
     let request = AlterUserScramCredentialsRequest { deletions: vec![deletion], ..Default::default() };
-    let controller = admin.controller_channel().await.expect("there is a controller");
-    let frame = admin.send(&controller, &request).await.expect("it is answered");
-    assert_eq!(frame.decode().expect("it can be read").results[0].error_code, 0);
-    send_metadata_request(&channel).await.expect("he is still there");
+    let controller = admin.controller_channel().await.expect("the client should connect to the controller");
+    let frame = admin.send(&controller, &request).await.expect("the request should get a response");
+    assert_eq!(frame.decode().expect("the response should decode").results[0].error_code, 0);
+    send_metadata_request(&channel).await.expect("the deleted user's connection should stay open");
     assert_eq!(scram_login(&channel, &bob).await, Err(ErrorCode::SaslAuthenticationFailed));
-    assert!(send_metadata_request(&channel).await.is_err(), "the connection is closed");
+    assert!(send_metadata_request(&channel).await.is_err(), "the connection should be closed");
 }
 
 /// After SaslHandshake v0, SASL tokens are sent as bare size-prefixed frames, as clients did before Kafka 1.0.
 #[tokio::test]
 async fn sasl_handshake_v0_uses_raw_tokens() {
     let (cluster, _) = connect_unauthenticated("login-bare").await;
-    let mut stream = TcpStream::connect(cluster.bootstrap()).await.expect("it listens");
+    let mut stream = TcpStream::connect(cluster.bootstrap()).await.expect("the node should accept connections");
     let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
     let handshake = frame::encode_request(protocol::ApiKey::SaslHandshake, 0, 1, None, &request);
-    stream.write_all(&handshake.expect("it can be written")).await.expect("writes");
-    let size = stream.read_i32().await.expect("an answer");
-    let mut response = vec![0; usize::try_from(size).expect("a size")];
-    stream.read_exact(&mut response).await.expect("all of it");
-    assert_eq!(response[4..6], [0, 0], "no error");
+    stream.write_all(&handshake.expect("the request should encode")).await.expect("writes");
+    let size = stream.read_i32().await.expect("a response should arrive");
+    let mut response = vec![0; usize::try_from(size).expect("the size should not be negative")];
+    stream.read_exact(&mut response).await.expect("the whole response should arrive");
+    assert_eq!(response[4..6], [0, 0], "the handshake should succeed");
     stream.write_i32(i32::try_from(ALICE_PLAIN_TOKEN.len()).expect("short")).await.expect("writes");
     stream.write_all(ALICE_PLAIN_TOKEN).await.expect("writes");
-    assert_eq!(stream.read_i32().await.expect("an empty message"), 0);
+    assert_eq!(stream.read_i32().await.expect("an empty SASL token should arrive"), 0);
     let request = frame::encode_request(protocol::ApiKey::Metadata, 9, 2, None, &MetadataRequest::default());
-    stream.write_all(&request.expect("it can be written")).await.expect("writes");
-    assert!(stream.read_i32().await.expect("she has logged in") > 0);
+    stream.write_all(&request.expect("the request should encode")).await.expect("writes");
+    assert!(stream.read_i32().await.expect("the authenticated client should be served") > 0);
 }

@@ -21,38 +21,45 @@ async fn create_topic(client: &Client, name: &str) {
     ];
     let configs = configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let topic = NewTopic { name: name.to_owned(), partitions: Some(1), configs, ..NewTopic::default() };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
 }
 
 /// Writes the given number of segments of records with ten keys and increasing sequence numbers. Returns the record
 /// count.
 async fn fill_segments(client: &Client, topic: &str, segments: u64) -> u64 {
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     let count = segments * SEGMENT_BYTES / VALUE.len() as u64;
     for number in 0..count {
         let mut value = VALUE;
         value[..8].copy_from_slice(&number.to_be_bytes());
         let key = [u8::try_from(number % 10).expect("small")];
         let record = ProducerRecord { key: Some(&key), value: Some(&value), ..ProducerRecord::default() };
-        producer.send(topic, &record).await.expect("it is taken");
+        producer.send(topic, &record).await.expect("the record should be buffered");
     }
-    producer.flush().await.expect("all is appended");
+    producer.flush().await.expect("the flush should succeed");
     count
 }
 
 /// Returns the latest sequence number of each key.
 async fn latest_per_key(client: &Client, topic: &str) -> BTreeMap<u8, u64> {
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
-    consumer.assign(topic, 0, Start::Earliest).await.expect("the partition is there");
+    consumer.assign(topic, 0, Start::Earliest).await.expect("the partition should exist");
     let mut last = BTreeMap::new();
     while consumer.end(topic, 0).is_none_or(|end| end < 0 || consumer.position(topic, 0) < Some(end)) {
-        for records in consumer.poll().await.expect("it can be read") {
+        for records in consumer.poll().await.expect("the poll should succeed") {
             let read = records.for_each(&mut |record| {
-                let (key, value) = (record.key.expect("a key")[0], record.value.expect("a value"));
-                last.insert(key, u64::from_be_bytes(*value.first_chunk().expect("a number")));
+                let (key, value) = (
+                    record.key.expect("the record should have a key")[0],
+                    record.value.expect("the record should have a value"),
+                );
+                last.insert(
+                    key,
+                    u64::from_be_bytes(*value.first_chunk().expect("the value should start with a sequence number")),
+                );
                 ControlFlow::Continue(())
             });
-            read.expect("whole records");
+            read.expect("the records should decode");
         }
     }
     last
@@ -97,18 +104,22 @@ async fn consumer_offsets_topic_is_compacted() {
     let client = client(&cluster).await;
     let admin = Admin::new(client.clone());
     let topic = NewTopic { name: "in".to_owned(), partitions: Some(100), ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("the topic is made");
+    admin.create_topic(&topic, false).await.expect("the topic should be created");
     let metadata = ".".repeat(500);
     let mut commits = 0;
     // Write six segments. No more than three should remain for long.
     while commits < 6 * SEGMENT_BYTES / (100 * 600) + 1 {
         let committed = CommittedOffset { offset: commits.cast_signed(), leader_epoch: -1, metadata: metadata.clone() };
         let offsets = (0..100).map(|partition| (("in".to_owned(), partition), committed.clone())).collect();
-        admin.commit_group_offsets("g", &offsets).await.expect("it is committed");
+        admin.commit_group_offsets("g", &offsets).await.expect("the offsets should be committed");
         commits += 1;
     }
-    wait_until("they are compacted", async || cluster.log_bytes(1, "__consumer_offsets-0") <= 3 * SEGMENT_BYTES).await;
-    let offsets = admin.group_offsets("g", Isolation::ReadUncommitted).await.expect("the coordinator answers");
+    wait_until("the offsets topic is compacted", async || {
+        cluster.log_bytes(1, "__consumer_offsets-0") <= 3 * SEGMENT_BYTES
+    })
+    .await;
+    let offsets =
+        admin.group_offsets("g", Isolation::ReadUncommitted).await.expect("the group's offsets should be fetched");
     assert!(offsets.len() == 100 && offsets.values().all(|one| one.offset == commits.cast_signed() - 1));
 }
 
@@ -122,11 +133,11 @@ async fn deleting_topic_during_compaction_keeps_log_dir_online() {
     let client = client(&cluster).await;
     create_topic(&client, "t").await;
     fill_segments(&client, "t", 5).await;
-    wait_until("its cleaning has begun", async || cluster.has_file(1, "t-0", "deleted")).await;
-    Admin::new(client.clone()).delete_topic("t").await.expect("it is deleted");
+    wait_until("compaction has started", async || cluster.has_file(1, "t-0", "deleted")).await;
+    Admin::new(client.clone()).delete_topic("t").await.expect("the topic should be deleted");
     create_topic(&client, "next").await;
     fill_segments(&client, "next", 3).await;
-    wait_until("the cleaner goes on", async || cluster.has_file(1, "next-0", "deleted")).await;
+    wait_until("the cleaner compacts the next topic", async || cluster.has_file(1, "next-0", "deleted")).await;
 }
 
 /// An unreadable log is not compacted, and describing its log directory reports that.
@@ -138,18 +149,21 @@ async fn corrupt_log_is_marked_uncleanable_and_reported() {
     let admin = Admin::new(client.clone());
     let configs = BTreeMap::from([("segment.bytes".to_owned(), SEGMENT_BYTES.to_string())]);
     let topic = NewTopic { name: "t".to_owned(), partitions: Some(1), configs, ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("the topic is made");
+    admin.create_topic(&topic, false).await.expect("the topic should be created");
     fill_segments(&client, "t", 3).await;
     cluster.corrupt_byte(1, "t-0/00000000000000000000.log", 5_000);
     let compact = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01")];
     let compact = compact.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
-    admin.alter_configs(&ConfigResource::Topic("t".to_owned()), &compact.into()).await.expect("it is altered");
+    admin
+        .alter_configs(&ConfigResource::Topic("t".to_owned()), &compact.into())
+        .await
+        .expect("the config should be changed");
     let is_named = async || {
-        let dirs = admin.describe_log_dirs(1).await.expect("the node answers");
+        let dirs = admin.describe_log_dirs(1).await.expect("DescribeLogDirs should succeed");
         dirs.iter().flat_map(|dir| &dir.replicas).any(|replica| replica.topic == "t" && replica.is_uncleanable)
     };
-    wait_until("the log is set aside", is_named).await;
+    wait_until("the log is marked uncleanable", is_named).await;
     create_topic(&client, "next").await;
     fill_segments(&client, "next", 3).await;
-    wait_until("the cleaner goes on", async || cluster.has_file(1, "next-0", "deleted")).await;
+    wait_until("the cleaner compacts the next topic", async || cluster.has_file(1, "next-0", "deleted")).await;
 }

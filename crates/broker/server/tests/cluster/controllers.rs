@@ -41,7 +41,7 @@ async fn add_voter(admin: &Admin, node: i32) {
 
 fn replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
     let mut all = quorum.voters.iter().chain(&quorum.observers);
-    *all.find(|replica| replica.node_id == node).expect("the leader knows it")
+    *all.find(|replica| replica.node_id == node).expect("the quorum description should list the node")
 }
 
 /// Waits until the nodes have reached the high watermark and were last caught up after `since_ms`.
@@ -64,7 +64,7 @@ async fn stopped_voter_and_observer_lag_until_restarted() {
     cluster.stop(3).await;
     cluster.stop(4).await;
     let topic = NewTopic { name: "missed".to_owned(), replication_factor: Some(1), ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("two voters are a majority");
+    admin.create_topic(&topic, false).await.expect("two voters should be enough to create a topic");
     let since_ms = replica(&quorum(&admin).await, 1).last_fetch_ms;
     wait_until_caught_up(&admin, &[1, 2], since_ms).await;
 
@@ -87,21 +87,21 @@ async fn voter_can_change_port_and_be_unregistered_after_removal() {
     cluster.stop(3).await;
     let port = cluster.change_controller_port(3);
     cluster.start_node(3);
-    wait_until("the new port is told", async || quorum(&admin).await.controllers[&3][0].port == port).await;
+    wait_until("the quorum reports the new port", async || quorum(&admin).await.controllers[&3][0].port == port).await;
     // The controller's registration also has the port, so only the log shows that UpdateRaftVoter was applied.
     let moved = quorum(&admin).await;
     let record = voters_record(&moved, &[1, 2, 3]);
-    wait_until("the record of the voters has the new port", async || has_record(&cluster, 2, &record)).await;
+    wait_until("the voters record has the new port", async || has_record(&cluster, 2, &record)).await;
 
     cluster.stop(3).await;
     let is_removed = async || {
         !ids(&quorum(&admin).await.voters).contains(&3) || admin.remove_controller(&replica(&moved, 3)).await.is_ok()
     };
-    wait_until("node 3 votes no more", is_removed).await;
+    wait_until("node 3 is no longer a voter", is_removed).await;
     wait_for_voters(&admin, &[1, 2]).await;
-    assert!(quorum(&admin).await.controllers.contains_key(&3), "it is registered still");
+    assert!(quorum(&admin).await.controllers.contains_key(&3), "node 3 should still be registered");
     assert_eq!(unregister(admin.client(), 3).await, ErrorCode::None.code());
-    wait_until("node 3 is listed no more", async || quorum(&admin).await.controllers.keys().eq(&[1, 2])).await;
+    wait_until("node 3 is no longer listed", async || quorum(&admin).await.controllers.keys().eq(&[1, 2])).await;
     assert_eq!(unregister(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
 }
 
@@ -125,8 +125,10 @@ async fn election_succeeds_when_a_voter_lacks_the_last_voter_change() {
         cluster.kill(1).await;
         assert_eq!([2, 3].map(|node| has_record(&cluster, node, &record)), [lagging_node != 2, lagging_node != 3]);
         peers.set_drop_filter(FetchDropFilter::Nothing);
-        wait_until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id > 1))
-            .await;
+        wait_until("another node is the leader", async || {
+            admin.describe_quorum().await.is_ok_and(|now| now.leader_id > 1)
+        })
+        .await;
     }
 }
 
@@ -151,9 +153,9 @@ fn voters_record(quorum: &QuorumDescription, nodes: &[i32]) -> Vec<u8> {
 
 async fn unregister(client: &Client, controller_id: i32) -> i16 {
     let request = UnregisterControllerRequest { controller_id, ..Default::default() };
-    let channel = client.any_channel().await.expect("a connection");
-    let frame = client.send(&channel, &request).await.expect("an answer");
-    frame.decode().expect("an UnregisterController response").error_code
+    let channel = client.any_channel().await.expect("the connection should open");
+    let frame = client.send(&channel, &request).await.expect("the request should get a response");
+    frame.decode().expect("the UnregisterController response should decode").error_code
 }
 
 /// As in Apache Kafka 4.4.0. Such topics used to get the controller's defaults, and with them a single replica.
@@ -166,15 +168,17 @@ async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
     cluster.start_node(2);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
-    wait_until("both are listed", async || admin.client().refresh_all().await.is_ok_and(|all| all.brokers.len() == 2))
-        .await;
+    wait_until("both brokers are listed", async || {
+        admin.client().refresh_all().await.is_ok_and(|all| all.brokers.len() == 2)
+    })
+    .await;
     for (node, name, expected) in [(2, "set", (4, 2)), (3, "unset", (1, 1))] {
         let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
         let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
-        let channel = admin.client().channel(client::PoolId::SHARED, node).await.expect("a connection");
-        channel.send(&request, 12).await.expect("an answer");
-        wait_until("the topic is there", async || admin.describe_topic(name).await.is_ok()).await;
-        let partitions = admin.describe_topic(name).await.expect("it is there").partitions;
+        let channel = admin.client().channel(client::PoolId::SHARED, node).await.expect("the connection should open");
+        channel.send(&request, 12).await.expect("the request should get a response");
+        wait_until("the topic exists", async || admin.describe_topic(name).await.is_ok()).await;
+        let partitions = admin.describe_topic(name).await.expect("the topic should exist").partitions;
         assert_eq!((partitions.len(), partitions[0].replicas.len()), expected, "{name}");
     }
 }
@@ -187,8 +191,10 @@ async fn killed_active_controller_is_replaced_without_fetch_timeout() {
     let admin = Admin::new(crate::client(&cluster).await);
     let killed = quorum(&admin).await.leader_id;
     cluster.kill(killed).await;
-    wait_until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id != killed))
-        .await;
+    wait_until("another node is the leader", async || {
+        admin.describe_quorum().await.is_ok_and(|now| now.leader_id != killed)
+    })
+    .await;
     crate::create_topic(admin.client(), "made-by-another", 1).await;
 }
 
@@ -202,11 +208,12 @@ async fn node_fetches_snapshot_after_metadata_log_is_trimmed() {
     ];
     let (mut cluster, client, producer) = crate::setup(Cluster::start_with("snapshot", 3, 1, &configs), 1).await;
     crate::produce(&producer, "t", 0..3).await;
-    wait_until("the controller has trimmed its log", async || !cluster.has(1, METADATA_LOG)).await;
+    wait_until("the controller has deleted the start of its metadata log", async || !cluster.has(1, METADATA_LOG))
+        .await;
     cluster.kill(3).await;
     cluster.replace_disk(3);
     cluster.start_node(3);
     cluster.wait_ready().await;
-    wait_until("node 3 knows of the topic and has copied it", async || cluster.log_bytes(3, "t-0") > 0).await;
+    wait_until("node 3 has replicated the topic", async || cluster.log_bytes(3, "t-0") > 0).await;
     assert_eq!(crate::consume(&client, "t", 3).await, [0, 1, 2]);
 }

@@ -14,7 +14,7 @@ const COPY_RECORD_CONFIG: &str = "errors.deadletterqueue.copy.record.enable";
 
 async fn connect_as(cluster: &Cluster, user: &str) -> Client {
     let options = options(security("SASL_SSL", "PLAIN", user, &format!("{user}-secret")));
-    Client::connect(&cluster.bootstrap(), options).await.expect("the user logs in")
+    Client::connect(&cluster.bootstrap(), options).await.expect("the user should authenticate")
 }
 
 /// Starts a single node with TLS and SASL that has the topics `t` and `dlq.t`.
@@ -27,26 +27,32 @@ async fn start(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster
         &[&SASL_SSL_CONFIGS[2..], &protocols, &SINGLE_NODE_CONFIGS, configs].concat(),
     );
     let admin = connect_as(&cluster, "node").await;
-    create(&admin, "t", &[]).await.expect("the topic is created");
-    create(&admin, "dlq.t", &[("errors.deadletterqueue.group.enable", "true")]).await.expect("the topic is created");
+    create(&admin, "t", &[]).await.expect("the topic should be created");
+    create(&admin, "dlq.t", &[("errors.deadletterqueue.group.enable", "true")])
+        .await
+        .expect("the topic should be created");
     reset_to_earliest(&admin, "workers").await;
     (cluster, admin)
 }
 
 /// Produces one record and rejects it as a member of the group.
 async fn produce_and_reject(client: &Client, value: u32) {
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     produce(&producer, "t", value..value + 1).await;
     let mut member = member(client, "workers");
     let records = loop {
-        let polled = tokio::time::timeout(TIMEOUT, member.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, member.poll())
+            .await
+            .expect("the poll should not time out")
+            .expect("the poll should succeed");
         if let Some(records) = polled.into_iter().next() {
             break records;
         }
     };
     member.acknowledge(&records, AcknowledgeType::Rejected);
-    member.commit().await.expect("the rejection is written");
-    member.leave().await.expect("it leaves");
+    member.commit().await.expect("the rejection should be committed");
+    member.leave().await.expect("the member should leave the group");
 }
 
 fn allow(operation: Operation, resource_type: ResourceType, name: &str) -> Acl {
@@ -59,8 +65,8 @@ fn allow(operation: Operation, resource_type: ResourceType, name: &str) -> Acl {
 async fn single_node_with_tls_writes_dead_letter_records() {
     let (_cluster, admin) = start("dlq-tls", &[("sasl.mechanism.inter.broker.protocol", "GSSAPI")]).await;
     let group = ConfigResource::Group("workers".to_owned());
-    set_config(&admin, &group, TOPIC_NAME, Some("dlq.t")).await.expect("the config is set");
-    set_config(&admin, &group, COPY_RECORD_CONFIG, Some("true")).await.expect("the config is set");
+    set_config(&admin, &group, TOPIC_NAME, Some("dlq.t")).await.expect("the config should be set");
+    set_config(&admin, &group, COPY_RECORD_CONFIG, Some("true")).await.expect("the config should be set");
     produce_and_reject(&admin, 7).await;
     assert_eq!(consume(&admin, "dlq.t", 1).await, [7]);
 }
@@ -76,7 +82,7 @@ async fn dead_letters_use_permissions_of_the_configuring_user() {
     ];
     let (cluster, root) = start("dlq-acls", &configs).await;
     let (admin, alice) = (Admin::new(root.clone()), connect_as(&cluster, "alice").await);
-    let grant = async |acl: Acl| admin.create_acls(&[acl]).await.expect("the ACL is created");
+    let grant = async |acl: Acl| admin.create_acls(&[acl]).await.expect("the ACL should be created");
     let was_denied = async |operation: &str, topic: &str| {
         let log = std::fs::read_to_string(&audit_log).unwrap_or_default();
         let parts = ["User:alice", "DeadLetterQueue", "\"allowed\":false", operation, topic];
@@ -84,21 +90,26 @@ async fn dead_letters_use_permissions_of_the_configuring_user() {
     };
     let group = ConfigResource::Group("workers".to_owned());
     grant(allow(Operation::AlterConfigs, ResourceType::Group, "workers")).await;
-    let denied = set_config(&alice, &group, TOPIC_NAME, Some("dlq.t")).await.expect_err("WRITE is missing");
+    let denied = set_config(&alice, &group, TOPIC_NAME, Some("dlq.t"))
+        .await
+        .expect_err("the change should be denied without WRITE");
     assert_eq!(denied.code(), Some(ErrorCode::TopicAuthorizationFailed));
 
     grant(allow(Operation::Write, ResourceType::Topic, "dlq.t")).await;
-    set_config(&alice, &group, TOPIC_NAME, Some("dlq.t")).await.expect("the config is set");
-    set_config(&alice, &group, COPY_RECORD_CONFIG, Some("true")).await.expect("the config is set");
+    set_config(&alice, &group, TOPIC_NAME, Some("dlq.t")).await.expect("the config should be set");
+    set_config(&alice, &group, COPY_RECORD_CONFIG, Some("true")).await.expect("the config should be set");
     produce_and_reject(&root, 1).await;
-    wait_until("the copy is denied without READ", async || was_denied("READ", "TOPIC:t").await).await;
+    wait_until("the dead-letter copy is denied without READ", async || was_denied("READ", "TOPIC:t").await).await;
 
     grant(allow(Operation::Read, ResourceType::Topic, "t")).await;
     produce_and_reject(&root, 2).await;
     assert_eq!(consume(&root, "dlq.t", 1).await, [2]);
 
-    admin.delete_acls(&Filter::MATCH_ALL).await.expect("the ACLs are deleted");
+    admin.delete_acls(&Filter::MATCH_ALL).await.expect("the ACLs should be deleted");
     produce_and_reject(&root, 3).await;
     wait_until("the write is denied after the revocation", async || was_denied("WRITE", "TOPIC:dlq.t").await).await;
-    assert_eq!(root.offset_range("dlq.t", 0, Isolation::ReadUncommitted).await.expect("the offsets"), (0, 1));
+    assert_eq!(
+        root.offset_range("dlq.t", 0, Isolation::ReadUncommitted).await.expect("the offsets should be listed"),
+        (0, 1)
+    );
 }

@@ -26,7 +26,10 @@ async fn node_with_new_disk_replicates_and_can_become_leader() {
     restart_with_empty_disk(&mut cluster, 3).await;
     restart_with_empty_disk(&mut cluster, 2).await;
     let errors = Admin::new(client.clone()).reassign(&[("t".to_owned(), 0, Some(vec![3, 2]))]).await;
-    assert!(errors.expect("the controller answers").is_empty(), "only the new disks are to have it");
+    assert!(
+        errors.expect("the controller should respond").is_empty(),
+        "the reassignment to the new disks should succeed"
+    );
     cluster.wait_in_sync("t", 2).await;
     assert_eq!(consume(&client, "t", 10).await, (0..10).collect::<Vec<_>>());
 }
@@ -37,12 +40,12 @@ async fn node_with_new_disk_replicates_and_can_become_leader() {
 async fn new_replica_persists_log_start_offset_before_joining_isr() {
     let (mut cluster, client, _) = setup(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
     let in_one_batch = ProducerOptions { linger: TIMEOUT, ..ProducerOptions::default() };
-    let producer = Producer::new(client.clone(), in_one_batch).await.expect("a producer");
+    let producer = Producer::new(client.clone(), in_one_batch).await.expect("the producer should be created");
     for _ in 0..10 {
-        drop(producer.send("t", &ProducerRecord::default()).await.expect("it is taken"));
+        drop(producer.send("t", &ProducerRecord::default()).await.expect("the record should be buffered"));
     }
-    producer.flush().await.expect("all are confirmed");
-    assert_eq!(Admin::new(client).delete_records("t", 0, 7).await.expect("they are deleted"), 7);
+    producer.flush().await.expect("all records should be acknowledged");
+    assert_eq!(Admin::new(client).delete_records("t", 0, 7).await.expect("the records should be deleted"), 7);
     restart_with_empty_disk(&mut cluster, 3).await;
     assert_eq!(cluster.read_text(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
 }
@@ -94,7 +97,7 @@ async fn catching_up_follower_bounds_its_unsynced_bytes() {
     let value = vec![7; 500 << 10];
     for _ in 0..48 {
         let delivery = producer.send("t", &ProducerRecord { value: Some(&value), ..ProducerRecord::default() }).await;
-        delivery.expect("it is taken").wait().await.expect("it is confirmed");
+        delivery.expect("the record should be buffered").wait().await.expect("the record should be acknowledged");
     }
     cluster.kill(3).await;
     cluster.replace_disk(3);

@@ -13,8 +13,10 @@ async fn setup(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
     let configs = BTreeMap::from([("min.insync.replicas".to_owned(), min_in_sync.to_owned())]);
     let assignments = BTreeMap::from([(0, vec![2, 3])]);
     let topic = NewTopic { name: "t".to_owned(), assignments, configs, ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("the topic is made");
-    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    admin.create_topic(&topic, false).await.expect("the topic should be created");
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     produce(&producer, "t", 0..3).await;
     (cluster, admin, producer)
 }
@@ -48,7 +50,7 @@ async fn enabling_unclean_election_elects_leader_and_producer_resumes() {
     cluster.wait_ready().await;
     wait_for_leader(&admin, -1).await;
     let allowed = BTreeMap::from([("unclean.leader.election.enable".to_owned(), Some("true".to_owned()))]);
-    admin.alter_configs(&ConfigResource::Topic("t".to_owned()), &allowed).await.expect("it is set");
+    admin.alter_configs(&ConfigResource::Topic("t".to_owned()), &allowed).await.expect("the config should be set");
     wait_for_leader(&admin, 3).await;
     produce(&producer, "t", 3..6).await;
     assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());

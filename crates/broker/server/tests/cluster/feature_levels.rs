@@ -16,7 +16,7 @@ async fn start(features: Features) -> (Cluster, Client) {
     cluster.start_node(1);
     let client = client(&cluster).await;
     let topic = NewTopic { name: "t".to_owned(), partitions: Some(3), ..NewTopic::default() };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is created");
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
     (cluster, client)
 }
 
@@ -35,15 +35,18 @@ async fn consume_in_group(client: &Client, count: usize) -> Vec<u32> {
     };
     let (mut member, mut read, mut offsets) = (GroupConsumer::new(client.clone(), options), vec![], BTreeMap::new());
     while read.len() < count {
-        let polled = tokio::time::timeout(TIMEOUT, member.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, member.poll())
+            .await
+            .expect("the poll should not time out")
+            .expect("the poll should succeed");
         let GroupConsumerEvent::Records(polled) = polled else { continue };
         for records in polled {
             read.extend(values(&records));
             offsets.insert(("t".to_owned(), records.partition), records.next_offset());
         }
     }
-    member.commit(&offsets).await.expect("the offsets are committed");
-    member.leave().await.expect("it leaves");
+    member.commit(&offsets).await.expect("the offsets should be committed");
+    member.leave().await.expect("the member should leave the group");
     read.sort_unstable();
     read
 }
@@ -58,8 +61,14 @@ async fn join_consumer_group(client: &Client) -> i16 {
         topic_partitions: Some(Vec::new()),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let channel = client.any_channel().await.expect("a connection");
-    client.send(&channel, &request).await.expect("a response").decode().expect("it decodes").error_code
+    let channel = client.any_channel().await.expect("the connection should open");
+    client
+        .send(&channel, &request)
+        .await
+        .expect("the request should get a response")
+        .decode()
+        .expect("the response should decode")
+        .error_code
 }
 
 async fn exercise_coordinators(features: Features) {
@@ -80,21 +89,27 @@ async fn exercise_coordinators(features: Features) {
             received.sort_unstable();
             received.dedup();
             assert_eq!(received, [(round, 1), (round + 1, 1)]);
-            member.leave().await.expect("it leaves");
+            member.leave().await.expect("the member should leave the group");
         } else {
             assert_eq!(member.poll().await.err().and_then(|error| error.code()), Some(ErrorCode::UnsupportedVersion));
         }
         client = restart(&mut cluster).await;
     }
     assert_eq!(read(&client, Isolation::ReadCommitted, "t", 2, 2).await, [0, 10]);
-    let offsets = Admin::new(client).group_offsets("movers", Isolation::ReadCommitted).await.expect("the offsets");
+    let offsets = Admin::new(client)
+        .group_offsets("movers", Isolation::ReadCommitted)
+        .await
+        .expect("the group's offsets should be fetched");
     assert_eq!(offsets.values().map(|committed| committed.offset).collect::<Vec<_>>(), [11]);
 }
 
 #[tokio::test]
 async fn coordinators_work_at_every_metadata_version() {
     for level in MetadataVersion::MINIMUM.level()..=MetadataVersion::LATEST.level() {
-        exercise_coordinators(features_at(MetadataVersion::from_level(level).expect("a supported level"))).await;
+        exercise_coordinators(features_at(
+            MetadataVersion::from_level(level).expect("the metadata version should be supported"),
+        ))
+        .await;
     }
 }
 
@@ -115,24 +130,30 @@ async fn transaction_version_can_change_while_a_transaction_is_open() {
     for (from, to) in [(2, 0), (2, 1), (1, 0), (0, 2)] {
         let features = features_at(MetadataVersion::LATEST).into_iter().chain([(TRANSACTION_VERSION, from)]);
         let (mut cluster, client) = start(features.collect()).await;
-        create(&client, "abandoned", &[]).await.expect("the topic is created");
+        create(&client, "abandoned", &[]).await.expect("the topic should be created");
         let producer = transactions::producer(&client).await;
         let open = async |topic: &str, value: &[u8]| {
-            producer.begin_transaction().expect("nothing is open");
+            producer.begin_transaction().expect("no transaction should be open");
             let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
-            producer.send(topic, &record).await.expect("it is buffered");
-            producer.flush().await.expect("it is appended");
+            producer.send(topic, &record).await.expect("the record should be buffered");
+            producer.flush().await.expect("the flush should succeed");
         };
         open("t", b"1").await;
         let levels = BTreeMap::from([(TRANSACTION_VERSION.to_owned(), to)]);
-        Admin::new(client.clone()).update_features(&levels, to < from, false).await.expect("the level changes");
-        producer.commit().await.expect("the open transaction commits");
+        Admin::new(client.clone())
+            .update_features(&levels, to < from, false)
+            .await
+            .expect("the feature level should be updated");
+        producer.commit().await.expect("the open transaction should commit");
         open("abandoned", b"2").await;
         let client = restart(&mut cluster).await;
         transactions::write(&transactions::producer(&client).await, 3, true).await;
         let client = restart(&mut cluster).await;
         assert_eq!(read(&client, Isolation::ReadCommitted, "t", 0, 2).await, [1, 3], "from {from} to {to}");
-        let stable = client.offset_range("abandoned", 0, Isolation::ReadCommitted).await.expect("the offsets");
-        assert_eq!(stable, (0, 2), "a record and its abort marker");
+        let stable = client
+            .offset_range("abandoned", 0, Isolation::ReadCommitted)
+            .await
+            .expect("the group's offsets should be fetched");
+        assert_eq!(stable, (0, 2), "expected one record and its abort marker");
     }
 }

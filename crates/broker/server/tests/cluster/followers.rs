@@ -16,14 +16,15 @@ async fn setup(name: &str) -> (Cluster, Client, Producer) {
     let cluster = Cluster::start_with(name, 3, 3, &LONG_FETCH_WAIT);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     (cluster, client, producer)
 }
 
 async fn create_topic(client: &Client, name: &str, replicas: [i32; 3]) {
     let assignments = BTreeMap::from([(0, replicas.to_vec())]);
     let topic = NewTopic { name: name.to_owned(), assignments, ..NewTopic::default() };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
 }
 
 #[tokio::test]
@@ -61,7 +62,8 @@ async fn killed_broker_is_fenced_without_waiting_for_its_session() {
     let mut cluster = Cluster::start_with("sessions", 3, 1, &configs);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for (topic, replicas) in [("led", [3, 1, 2]), ("followed", [1, 2, 3])] {
         create_topic(&client, topic, replicas).await;
         produce(&producer, topic, 0..3).await;
@@ -85,7 +87,7 @@ async fn broker_killed_right_after_startup_is_fenced_promptly() {
         wait_until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
         cluster.start_node(3);
         cluster.wait_ready().await;
-        wait_until("the broker serves", async || !is_fenced(&admin, 3).await).await;
+        wait_until("the broker is unfenced", async || !is_fenced(&admin, 3).await).await;
     }
 }
 
@@ -95,14 +97,14 @@ async fn dedicated_controller_fences_killed_broker_promptly() {
     let mut cluster = Cluster::with_quorum("watched-apart", 3, Quorum::DedicatedController, &[LONG_SESSION]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
-    wait_until("the broker serves", async || !is_fenced(&admin, 3).await).await;
+    wait_until("the broker is unfenced", async || !is_fenced(&admin, 3).await).await;
     cluster.kill(3).await;
     wait_until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
     assert!(!is_fenced(&admin, 2).await);
 }
 
 async fn is_fenced(admin: &Admin, node: i32) -> bool {
-    let brokers = admin.describe_cluster().await.expect("a node answers").brokers;
+    let brokers = admin.describe_cluster().await.expect("DescribeCluster should succeed").brokers;
     brokers.iter().any(|(broker, is_fenced)| broker.id == node && *is_fenced)
 }
 
@@ -118,19 +120,22 @@ async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
     cluster.kill(3).await;
     let admin = Admin::new(client);
     wait_until("both brokers are fenced", async || is_fenced(&admin, 3).await && is_fenced(&admin, 4).await).await;
-    let first = cluster.bootstrap().split(',').next().expect("four addresses").to_owned();
+    let first = cluster.bootstrap().split(',').next().expect("the bootstrap list should not be empty").to_owned();
     let metadata_for = async |software: &str, topics: Option<&[&str]>| {
         let mut options = ClientOptions::default();
         software.clone_into(&mut options.channel.software_name);
-        let client = Client::connect(&first, options).await.expect("the first node answers");
+        let client = Client::connect(&first, options).await.expect("the client should connect to the first node");
         let metadata = match topics {
             Some(topics) => client.refresh_topics(topics).await,
             None => client.refresh_all().await,
         };
         let brokers: Vec<i32> = metadata.expect("metadata").brokers.keys().copied().collect();
-        (brokers, client.leader("t", 0).await.expect("a leader"))
+        (brokers, client.leader("t", 0).await.expect("the partition should have a leader"))
     };
-    wait_until("the first node knows", async || metadata_for("thalweg", Some(&["t"])).await == (vec![1, 2], 1)).await;
+    wait_until("the first node has the new metadata", async || {
+        metadata_for("thalweg", Some(&["t"])).await == (vec![1, 2], 1)
+    })
+    .await;
     for software in ["librdkafka", "confluent-kafka-python"] {
         // The cleanly stopped broker had moved its leaderships before it left the list.
         assert_eq!(metadata_for(software, Some(&["t"])).await, (vec![1, 2, 3], 1), "{software}");
@@ -149,10 +154,10 @@ async fn follower_rejects_produce_with_leader_hint_from_v10() {
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
     let request = ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() };
-    let follower = client.channel(PoolId::SHARED, 2).await.expect("a connection");
+    let follower = client.channel(PoolId::SHARED, 2).await.expect("the connection should open");
     for version in 3..=12 {
-        let frame = follower.send(&request, version).await.expect("an answer");
-        let response = frame.decode().expect("a Produce response");
+        let frame = follower.send(&request, version).await.expect("the request should get a response");
+        let response = frame.decode().expect("the Produce response should decode");
         let partition = &response.responses[0].partition_responses[0];
         let leader = if version >= 10 { 1 } else { -1 };
         assert_eq!((partition.error_code, partition.current_leader.leader_id), (6, leader), "version {version}");

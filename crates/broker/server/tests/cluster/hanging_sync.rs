@@ -31,7 +31,12 @@ impl HangingSyncDisk {
     fn hang_next_sync(&self, thread: &'static str) -> impl Future<Output = BlockGuard> + use<> {
         let (test, hangs) = oneshot::channel();
         *self.armed.lock() = Some((thread, test));
-        async { tokio::time::timeout(TIMEOUT, hangs).await.expect("the thread syncs").expect("the node runs") }
+        async {
+            tokio::time::timeout(TIMEOUT, hangs)
+                .await
+                .expect("the thread should reach a sync in time")
+                .expect("the node should be running")
+        }
     }
 }
 
@@ -46,7 +51,7 @@ impl DiskWrapper for HangingSyncDisk {
         let armed = self.armed.lock().take_if(|(name, _)| is_target(*name));
         if let Some((_, test)) = armed {
             let (guard, ended) = mpsc::sync_channel(0);
-            test.send(guard).expect("the test waits for it");
+            test.send(guard).expect("the test should be waiting for the guard");
             let Err(mpsc::RecvError) = ended.recv();
         }
         self.disk.sync_dir(path)
@@ -67,7 +72,7 @@ async fn assert_progress_while_blocked(thread: &'static str) {
     let _guard = hangs.await;
     create_topic(&client, "meanwhile", 1).await;
     produce(&producer, "meanwhile", 0..3).await;
-    assert_eq!(Admin::new(client).describe_quorum().await.expect("it is told").leader_id, 1);
+    assert_eq!(Admin::new(client).describe_quorum().await.expect("DescribeQuorum should succeed").leader_id, 1);
 }
 
 /// Regression test: the flush held the quorum and committer locks, so every `acks=all` write in that log directory
@@ -103,11 +108,13 @@ async fn persisting_a_vote_does_not_block_event_loops() {
     let options = ChannelOptions { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..ChannelOptions::default() };
     let (address, mut waiting) = (cluster.controller_address(3), Vec::new());
     // Connections are assigned to loops round-robin, so a later one shares its loop with a fetch.
-    for _ in 0..=std::thread::available_parallelism().expect("the cores are known").get() {
-        let channel = Channel::connect(&address, options.clone()).await.expect("its event loop answers ApiVersions");
-        let rejected = channel.send(&BrokerHeartbeatRequest::default(), 1).await.expect("an answer");
-        assert_eq!(rejected.decode().expect("a response").error_code, ErrorCode::NotController.code());
-        waiting.push((channel.start(&fetch, 17, TIMEOUT).await.expect("it is sent"), channel));
+    for _ in 0..=std::thread::available_parallelism().expect("the number of cores should be available").get() {
+        let channel =
+            Channel::connect(&address, options.clone()).await.expect("the event loop should respond to ApiVersions");
+        let rejected =
+            channel.send(&BrokerHeartbeatRequest::default(), 1).await.expect("the request should get a response");
+        assert_eq!(rejected.decode().expect("the response should decode").error_code, ErrorCode::NotController.code());
+        waiting.push((channel.start(&fetch, 17, TIMEOUT).await.expect("the request should be sent"), channel));
     }
     drop(guard);
     cluster.wait_ready().await;

@@ -86,7 +86,7 @@ fn start(cluster: &mut Cluster, node: i32) -> Arc<GatedDisk> {
 
 /// Returns the leader epochs of `t`. Each broker leads one partition, so fencing any of them raises an epoch.
 async fn leader_epochs(client: &Client) -> Vec<i32> {
-    let topic = Admin::new(client.clone()).describe_topic("t").await.expect("the topic is described");
+    let topic = Admin::new(client.clone()).describe_topic("t").await.expect("the topic should be described");
     topic.partitions.iter().map(|partition| partition.leader_epoch).collect()
 }
 
@@ -96,7 +96,7 @@ async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) 
     let (cluster, client, producer) = setup(cluster, 3).await;
     produce(&producer, "t", 0..1).await;
     let before = leader_epochs(&client).await;
-    let active = Admin::new(client.clone()).describe_quorum().await.expect("the quorum is described").leader_id;
+    let active = Admin::new(client.clone()).describe_quorum().await.expect("DescribeQuorum should succeed").leader_id;
     let other = crate::client(&cluster).await;
 
     let hanging = disks.iter().zip(1..).filter(|(_, node)| hangs(*node, active));
@@ -104,7 +104,7 @@ async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) 
     let since = Instant::now();
     for partition in 0..3 {
         let record = ProducerRecord { partition: Some(partition), value: Some(b"1"), ..ProducerRecord::default() };
-        producer.send("t", &record).await.expect("it is buffered");
+        producer.send("t", &record).await.expect("the record should be buffered");
     }
     let hang = async {
         wait_until("the disks have hung long enough", async || since.elapsed() >= HANG_DURATION).await;
@@ -113,10 +113,13 @@ async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) 
     // The outcome of a change during an election is unknown. It only has to keep the controller busy.
     let (_outcome, ()) = tokio::join!(create(&other, "meanwhile", &[]), hang);
 
-    tokio::time::timeout(TIMEOUT, producer.flush()).await.expect("in time").expect("the records are acknowledged");
+    tokio::time::timeout(TIMEOUT, producer.flush())
+        .await
+        .expect("the flush should not time out")
+        .expect("the records should be acknowledged");
     // Any fencing is decided before this change, and published before it.
-    create(&client, "after", &[]).await.expect("the controller works");
-    client.refresh_topic("after", true).await.expect("the change is published");
+    create(&client, "after", &[]).await.expect("the controller should create the topic");
+    client.refresh_topic("after", true).await.expect("the new topic should be published");
     assert_eq!(leader_epochs(&client).await, before);
 }
 
@@ -142,8 +145,8 @@ async fn no_broker_is_fenced_while_the_disks_of_some_nodes_hang() {
 
 #[tokio::test]
 async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
-    let provider = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!("https://{}/keys", provider.local_addr().expect("it is bound")).leak();
+    let provider = TcpListener::bind("127.0.0.1:0").expect("a port should be free");
+    let url = format!("https://{}/keys", provider.local_addr().expect("the listener should have an address")).leak();
     let configs = [
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OAUTH:SASL_PLAINTEXT"),
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
@@ -157,11 +160,11 @@ async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
         provider.incoming().take(3).for_each(drop);
         provider
     };
-    let provider = std::thread::Builder::new().spawn(fail_first).expect("a thread");
+    let provider = std::thread::Builder::new().spawn(fail_first).expect("the thread should spawn");
     let mut cluster = three_nodes("hang-oauth", 3, &configs);
     cluster.add_listener("OAUTH");
     assert_no_broker_fenced(cluster, |_, _| true).await;
-    provider.join().expect("the provider did not panic");
+    provider.join().expect("the provider should not panic");
 }
 
 #[tokio::test]

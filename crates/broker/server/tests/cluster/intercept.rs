@@ -98,7 +98,7 @@ impl PeerTransport for InterceptingPeers {
     fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
         self.destinations.lock().insert(to.to_string());
         if let Some((_, test)) = self.interceptor.lock().take_if(|(key, _)| *key == request.key) {
-            return test.try_send(on_response).expect("the test waits for it");
+            return test.try_send(on_response).expect("the test should be waiting for the request");
         }
         let (is_fetch, lost) = (request.key == ApiKey::Fetch, Arc::clone(&self.drop_filter));
         let pass = move |outcome| {

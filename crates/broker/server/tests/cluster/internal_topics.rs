@@ -35,12 +35,12 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
     assert_eq!(code(create(&client, "__remote.log_metadata", &[]).await), Some(ErrorCode::InvalidTopicException));
     for topic in COMPACTED_TOPICS {
         assert_eq!(code(create(&client, topic, &[("cleanup.policy", "delete")]).await), invalid, "{topic}");
-        create(&client, topic, &[]).await.expect("required configs are added");
+        create(&client, topic, &[]).await.expect("the topic should be created with its required configs added");
         assert_eq!(set(topic, "cleanup.policy", Some("compact,delete")).await, invalid, "{topic}");
         assert_eq!(set(topic, "cleanup.policy", None).await, invalid, "{topic}");
     }
     for topic in RETAINED_TOPICS {
-        create(&client, topic, &[]).await.expect("required configs are added");
+        create(&client, topic, &[]).await.expect("the topic should be created with its required configs added");
         for (name, value) in [("retention.ms", "1000"), ("retention.bytes", "1000"), ("cleanup.policy", "compact")] {
             assert_eq!(set(topic, name, Some(value)).await, invalid, "{topic} {name}");
         }
@@ -83,22 +83,22 @@ async fn service_topic_gets_three_replicas_if_a_broker_starts_late() {
     let client = client(&cluster).await;
     let topic = StateTopic::new(client.clone(), "_schemas");
     let check = async {
-        assert!(!topic.wait_until_applied(0, Duration::from_secs(2)).await, "two brokers are not enough");
+        assert!(!topic.wait_until_applied(0, Duration::from_secs(2)).await, "two brokers should not be enough");
         cluster.start_node(3);
         assert!(topic.wait_until_applied(0, TIMEOUT).await);
     };
     tokio::select! {
-        () = topic.replay_forever(&NoState) => unreachable!("it follows forever"),
+        () = topic.replay_forever(&NoState) => unreachable!("replay_forever never returns"),
         () = check => {}
     }
-    let described = Admin::new(client).describe_topic("_schemas").await.expect("the topic exists");
+    let described = Admin::new(client).describe_topic("_schemas").await.expect("the topic should exist");
     assert_eq!(described.partitions[0].replicas.len(), 3);
 }
 
 /// Returns the sum of all series of a metric.
 fn total(metrics: &str, name: &str) -> f64 {
     let values = metrics.lines().filter(|line| line.starts_with(name)).filter_map(|line| line.rsplit(' ').next());
-    values.map(|value| value.parse::<f64>().expect("a number")).sum()
+    values.map(|value| value.parse::<f64>().expect("the metric value should be a number")).sum()
 }
 
 /// A failed append used to reload the partition, which found the transaction timed out and appended again.
@@ -115,19 +115,22 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
     let timeout = Duration::from_secs(3);
     let transactional = Some(TransactionOptions { id: "abandoned".to_owned(), timeout });
     let options = ProducerOptions { transactional, ..ProducerOptions::default() };
-    let producer = Producer::new(client.clone(), options).await.expect("a producer");
-    producer.begin_transaction().expect("nothing is open");
+    let producer = Producer::new(client.clone(), options).await.expect("the producer should be created");
+    producer.begin_transaction().expect("no transaction should be open");
     producer
         .send("t", &ProducerRecord { partition: Some(0), ..ProducerRecord::default() })
         .await
-        .expect("it is buffered");
-    producer.flush().await.expect("it is appended");
+        .expect("the record should be buffered");
+    producer.flush().await.expect("the flush should succeed");
     let since = tokio::time::Instant::now();
     cluster.kill(2).await;
     cluster.kill(3).await;
     cluster.wait_in_sync("__transaction_state", 1).await;
     let admin = Admin::new(client.clone());
-    admin.group_offsets("movers", client::Isolation::ReadUncommitted).await.expect("reads are served");
+    admin
+        .group_offsets("movers", client::Isolation::ReadUncommitted)
+        .await
+        .expect("the coordinator should still serve reads");
 
     let loads = async |cluster: &Cluster| {
         let metrics = cluster.metrics().await;
@@ -138,7 +141,7 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
     let offset = CommittedOffset { offset: 7, leader_epoch: -1, metadata: String::new() };
     let offsets = BTreeMap::from([(("t".to_owned(), 0), offset)]);
     tokio::select! {
-        committed = admin.commit_group_offsets("movers", &offsets) => panic!("it keeps retrying: {committed:?}"),
+        committed = admin.commit_group_offsets("movers", &offsets) => panic!("the commit should keep retrying, but returned {committed:?}"),
         () = wait_until("the transaction has timed out", async || since.elapsed() > 2 * timeout) => {}
     }
     let after = loads(&cluster).await;

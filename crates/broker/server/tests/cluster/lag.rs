@@ -43,14 +43,15 @@ impl Fixture {
         let cluster = Cluster::start_with(name, nodes, nodes, configs);
         cluster.wait_ready().await;
         let client = client(&cluster).await;
-        let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+        let producer =
+            Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
         Fixture { cluster, admin: Admin::new(client.clone()), client, producer }
     }
 
     async fn create_topic(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
         let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let topic = NewTopic { name: topic.to_owned(), partitions: Some(partitions), configs, ..NewTopic::default() };
-        self.admin.create_topic(&topic, false).await.expect("the topic is made");
+        self.admin.create_topic(&topic, false).await.expect("the topic should be created");
     }
 
     /// Creates a single-partition topic with the given number of records.
@@ -67,33 +68,35 @@ impl Fixture {
     async fn commit_as(&self, member: &GroupMetadata, topic: &str, offset: i64) {
         let committed = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
         let offsets = BTreeMap::from([((topic.to_owned(), 0), committed)]);
-        self.admin.commit_member_offsets(member, &offsets).await.expect("it is committed");
+        self.admin.commit_member_offsets(member, &offsets).await.expect("the offsets should be committed");
     }
 
     async fn transactional(&self, id: &str) -> Producer {
         let transactional = TransactionOptions { id: id.to_owned(), timeout: Duration::from_secs(600) };
         let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
-        let producer = Producer::new(self.client.clone(), options).await.expect("a producer");
-        producer.begin_transaction().expect("nothing is open");
+        let producer = Producer::new(self.client.clone(), options).await.expect("the producer should be created");
+        producer.begin_transaction().expect("no transaction should be open");
         producer
     }
 
     /// Returns the coordinator's lag report for a group.
     async fn report(&self, group: &str, options: &str) -> Value {
         let extras = DescribeGroupOptions { rebalance_history: false, lag: Some(options.to_owned()) };
-        let described = self.admin.describe_group_with(group, &extras).await.expect("the group is there");
-        serde_json::from_str(&described.lag.expect("it is counted")).expect("JSON")
+        let described = self.admin.describe_group_with(group, &extras).await.expect("the group should exist");
+        serde_json::from_str(&described.lag.expect("the description should include lag")).expect("JSON")
     }
 
     /// Returns a group's lag report from ListGroups, if it has one yet.
     async fn listed(&self, group: &str) -> Option<Value> {
-        let all = self.admin.list_groups_with_lag(&[], &[], true).await.expect("a list");
+        let all = self.admin.list_groups_with_lag(&[], &[], true).await.expect("ListGroups should succeed");
         let found = all.into_iter().find(|listed| listed.id == group)?;
         serde_json::from_str(&found.lag?).ok()
     }
 
     async fn channel(&self) -> Channel {
-        Channel::connect(&self.cluster.bootstrap(), ChannelOptions::default()).await.expect("a node answers")
+        Channel::connect(&self.cluster.bootstrap(), ChannelOptions::default())
+            .await
+            .expect("the connection should open")
     }
 }
 
@@ -106,9 +109,9 @@ async fn write(producer: &Producer, topic: &str, partition: i32, records: i64) {
             timestamp_ms: RECORD_TIMESTAMP_MS,
             ..ProducerRecord::default()
         };
-        producer.send(topic, &record).await.expect("it is taken");
+        producer.send(topic, &record).await.expect("the record should be buffered");
     }
-    producer.flush().await.expect("all is appended");
+    producer.flush().await.expect("the flush should succeed");
 }
 
 /// Returns the counts of records that are unread, lost, and in open transactions.
@@ -128,12 +131,12 @@ async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> 
 
     world.create_filled_topic("cut", 100).await;
     world.commit("cut", 50).await;
-    world.admin.delete_records("cut", 0, 80).await.expect("they are deleted");
+    world.admin.delete_records("cut", 0, 80).await.expect("the records should be deleted");
     is("cut", 20, 30, 0);
 
     world.create_filled_topic("emptied", 100).await;
     world.commit("emptied", 50).await;
-    world.admin.delete_records("emptied", 0, 100).await.expect("they are deleted");
+    world.admin.delete_records("emptied", 0, 100).await.expect("the records should be deleted");
     is("emptied", 0, 50, 0);
 
     world.create_filled_topic("open", 10).await;
@@ -145,14 +148,14 @@ async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> 
     world.create_topic("committed", 1, &[]).await;
     let producer = world.transactional("committed").await;
     write(&producer, "committed", 0, 10).await;
-    producer.commit().await.expect("it is committed");
+    producer.commit().await.expect("the offsets should be committed");
     world.commit("committed", 10).await;
     is("committed", 0, 0, 0);
 
     world.create_filled_topic("aborted", 10).await;
     let producer = world.transactional("aborted").await;
     write(&producer, "aborted", 0, 30).await;
-    producer.abort().await.expect("it is aborted");
+    producer.abort().await.expect("the transaction should abort");
     world.commit("aborted", 10).await;
     is("aborted", 0, 0, 0);
 
@@ -165,7 +168,7 @@ async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> 
 
     world.create_filled_topic("grown", 100).await;
     world.commit("grown", 100).await;
-    world.admin.create_partitions("grown", 2, false).await.expect("it grows");
+    world.admin.create_partitions("grown", 2, false).await.expect("the partition should be added");
     write(&world.producer, "grown", 1, 50).await;
     is("grown", 50, 0, 0);
 
@@ -191,8 +194,8 @@ async fn setup_member_groups(world: &Fixture) -> Vec<(&'static str, u64, u64, u6
         topic_partitions: Some(Vec::new()),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let frame = channel.send(&heartbeat, 1).await.expect("an answer");
-    let joined = frame.decode().expect("a response");
+    let frame = channel.send(&heartbeat, 1).await.expect("the request should get a response");
+    let joined = frame.decode().expect("the response should decode");
     assert_eq!((joined.error_code, joined.error_message), (0, None));
     world.commit_as(&member("live", joined.member_epoch), "live", 40).await;
 
@@ -224,14 +227,14 @@ async fn setup_streams_groups(world: &Fixture, channel: &Channel) {
             client_tags: Some(Vec::new()),
             ..StreamsGroupHeartbeatRequest::default()
         };
-        let frame = channel.send(&heartbeat, 0).await.expect("an answer");
-        let joined = frame.decode().expect("a response");
+        let frame = channel.send(&heartbeat, 0).await.expect("the request should get a response");
+        let joined = frame.decode().expect("the response should decode");
         assert_eq!((joined.error_code, joined.error_message), (0, None));
         world.commit_as(&member(group, joined.member_epoch), group, 40).await;
         if !stays {
             let leaves = StreamsGroupHeartbeatRequest { member_epoch: -1, topology: None, ..heartbeat };
-            let frame = channel.send(&leaves, 0).await.expect("an answer");
-            assert_eq!(frame.decode().expect("a response").error_code, 0);
+            let frame = channel.send(&leaves, 0).await.expect("the request should get a response");
+            assert_eq!(frame.decode().expect("the response should decode").error_code, 0);
         }
     }
 }
@@ -241,7 +244,7 @@ async fn setup_share_group(world: &Fixture) {
     world.create_filled_topic("share", 100).await;
     let changes = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
     let group = ConfigResource::Group("share".to_owned());
-    world.admin.alter_configs(&group, &changes).await.expect("the config is there");
+    world.admin.alter_configs(&group, &changes).await.expect("the group config should be set");
     let options = ShareConsumerOptions {
         group: "share".to_owned(),
         topics: vec!["share".to_owned()],
@@ -251,19 +254,23 @@ async fn setup_share_group(world: &Fixture) {
     let mut left = 40;
     while left > 0 {
         reader.set_max_records(left);
-        for records in tokio::time::timeout(TIMEOUT, reader.poll()).await.expect("in time").expect("it can be read") {
+        for records in tokio::time::timeout(TIMEOUT, reader.poll())
+            .await
+            .expect("the poll should not time out")
+            .expect("the poll should succeed")
+        {
             let mut offsets = Vec::new();
             let take = &mut |record: &record::RecordView<'_>, _| {
                 offsets.push(record.offset.0);
                 ControlFlow::Continue(())
             };
-            records.for_each(take).expect("whole batches");
-            left -= i32::try_from(offsets.len()).expect("a few");
+            records.for_each(take).expect("the batches should decode");
+            left -= i32::try_from(offsets.len()).expect("the count should fit in an i32");
             offsets.into_iter().for_each(|offset| reader.acknowledge_one(&records, offset, AcknowledgeType::Accepted));
         }
-        reader.commit().await.expect("it is written");
+        reader.commit().await.expect("the acknowledgements should be committed");
     }
-    reader.leave().await.expect("it leaves");
+    reader.leave().await.expect("the member should leave the group");
 }
 
 /// Returns the value of the first metric line that contains all `parts`.
@@ -285,7 +292,14 @@ async fn lag_counts_only_readable_records() {
         timestamp_ms: RECORD_TIMESTAMP_MS + 60_000,
         ..ProducerRecord::default()
     };
-    world.producer.send("compacted", &last).await.expect("it is taken").wait().await.expect("it is appended");
+    world
+        .producer
+        .send("compacted", &last)
+        .await
+        .expect("the record should be buffered")
+        .wait()
+        .await
+        .expect("the record should be acknowledged");
     world.commit("compacted", 0).await;
     let mut expected = setup_scenarios(&world).await;
     expected.extend(setup_member_groups(&world).await);
@@ -296,7 +310,7 @@ async fn lag_counts_only_readable_records() {
     for (group, left, lost, in_transactions) in &expected {
         let report = world.report(group, "").await;
         assert_eq!(lag_counts(&report), [Some(*left), Some(*lost), Some(*in_transactions)], "{group}: {report}");
-        let seconds = report["seconds"].as_f64().expect("it is known");
+        let seconds = report["seconds"].as_f64().expect("the time lag should be known");
         assert_eq!(seconds > 0.0, *left > 0, "{group}: {report}");
         for (name, label) in [
             ("kafka_consumergroup_lag_sum", "consumergroup"),
@@ -317,10 +331,13 @@ async fn lag_counts_only_readable_records() {
         world.listed("share").await.is_some() && world.listed("behind").await.is_some()
     })
     .await;
-    assert_eq!(lag_counts(&world.listed("behind").await.expect("a report"))[0], Some(60));
+    assert_eq!(lag_counts(&world.listed("behind").await.expect("the group should have a lag report"))[0], Some(60));
 
-    world.admin.delete_topic("behind").await.expect("it is deleted");
-    wait_until("its offsets go", async || !world.cluster.metrics().await.contains("consumergroup=\"behind\",")).await;
+    world.admin.delete_topic("behind").await.expect("the topic should be deleted");
+    wait_until("the deleted topic's offsets are removed", async || {
+        !world.cluster.metrics().await.contains("consumergroup=\"behind\",")
+    })
+    .await;
 }
 
 /// Returns the peak lag in a history, and its first and last minute.
@@ -329,7 +346,7 @@ fn history_summary(report: &Value) -> (u64, i64, i64) {
     let records = series["records"].as_array().cloned().unwrap_or_default();
     let highest = records.iter().filter_map(Value::as_u64).max().unwrap_or(0);
     let first = series["from_ms"].as_i64().unwrap_or(0) / 60_000;
-    (highest, first, first + i64::try_from(records.len()).expect("a few") - 1)
+    (highest, first, first + i64::try_from(records.len()).expect("the count should fit in an i32") - 1)
 }
 
 #[tokio::test]
@@ -357,7 +374,7 @@ async fn lag_history_survives_coordinator_changes() {
     assert!(before.0 == 50 && (11..=12).contains(&(before.2 - before.1)), "{before:?}");
     world.commit("t", 60).await;
     for clean in [true, false] {
-        let coordinator = world.admin.describe_group("t", false).await.expect("it is there").coordinator;
+        let coordinator = world.admin.describe_group("t", false).await.expect("the group should exist").coordinator;
         if clean {
             world.cluster.stop(coordinator).await
         } else {
@@ -365,19 +382,19 @@ async fn lag_history_survives_coordinator_changes() {
         }
         world.cluster.advance_minutes(1);
         let last = sampled;
-        wait_until("the next coordinator samples it", async || {
+        wait_until("the new coordinator samples the group", async || {
             sampled = world.listed("t").await.and_then(|listed| listed["at_ms"].as_i64()).unwrap_or(sampled);
             sampled > last
         })
         .await;
         // The first sample may have been taken before the clock advanced, or while the topic had no leader.
         let mut after = before;
-        wait_until("its history goes on", async || {
+        wait_until("the lag history continues", async || {
             after = history_summary(&world.report("t", hour).await);
             after.2 > before.2
         })
         .await;
-        assert_eq!((after.0, after.1), (50, before.1), "after a {} end", if clean { "clean" } else { "sudden" });
+        assert_eq!((after.0, after.1), (50, before.1), "after a {} shutdown", if clean { "clean" } else { "sudden" });
         before = after;
         world.cluster.start_node(coordinator);
         world.cluster.wait_ready().await;
@@ -400,7 +417,8 @@ fn sampler_cpu_ms() -> f64 {
 /// cost of sampling a thousand groups that each consume 100 partitions across 10 topics. Half of the groups have lag.
 #[tokio::test]
 async fn every_group_is_sampled_each_minute() {
-    let count: usize = std::env::var("THALWEG_LAG_GROUPS").map_or(20, |count| count.parse().expect("a number"));
+    let count: usize = std::env::var("THALWEG_LAG_GROUPS")
+        .map_or(20, |count| count.parse().expect("THALWEG_LAG_GROUPS should be a number"));
     let world = Fixture::start("lag-many", 1, &SINGLE_NODE_CONFIGS).await;
     let mut offsets = BTreeMap::new();
     for topic in 0..10 {
@@ -417,13 +435,13 @@ async fn every_group_is_sampled_each_minute() {
     for group in 0..count {
         offsets.values_mut().for_each(|committed| committed.offset = if group.is_multiple_of(2) { 10 } else { 3 });
         let group = GroupMetadata::without_members(format!("group-{group}"));
-        world.admin.commit_member_offsets(&group, &offsets).await.expect("it is committed");
+        world.admin.commit_member_offsets(&group, &offsets).await.expect("the offsets should be committed");
     }
     let mut before = (0.0, -1);
     for minute in 0..if count > 20 { 21 } else { 2 } {
         let mut sampled = Vec::new();
         wait_until("every group is sampled", async || {
-            let all = world.admin.list_groups_with_lag(&[], &[], true).await.expect("a list");
+            let all = world.admin.list_groups_with_lag(&[], &[], true).await.expect("ListGroups should succeed");
             let reports = all.iter().filter_map(|group| serde_json::from_str::<Value>(group.lag.as_ref()?).ok());
             sampled = reports.filter(|report| report["at_ms"].as_i64() > Some(before.1)).collect();
             sampled.len() == count
@@ -438,6 +456,6 @@ async fn every_group_is_sampled_each_minute() {
         world.cluster.advance_minutes(1);
     }
     if count > 20 {
-        println!("{count} groups take {:.0} ms of the processor in 20 minutes", sampler_cpu_ms() - before.0);
+        println!("sampling {count} groups used {:.0} ms of CPU time in 20 minutes", sampler_cpu_ms() - before.0);
     }
 }

@@ -31,7 +31,8 @@ async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster
     let cluster = Cluster::start_with(name, 3, 1, configs);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     (cluster, Admin::new(client), producer)
 }
 
@@ -39,18 +40,22 @@ async fn create_topic(admin: &Admin, name: &str, replicas: &[i32], configs: &[(&
     let assignments = BTreeMap::from([(0, replicas.to_vec())]);
     let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let topic = NewTopic { name: name.to_owned(), assignments, configs, ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("the topic is made");
+    admin.create_topic(&topic, false).await.expect("the topic should be created");
 }
 
 async fn reassign(admin: &Admin, topic: &str, replicas: &[i32]) {
-    let errors = admin.reassign(&[(topic.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
+    let errors = admin
+        .reassign(&[(topic.to_owned(), 0, Some(replicas.to_vec()))])
+        .await
+        .expect("the request should get a response");
     assert!(errors.is_empty(), "{errors:?}");
 }
 
 /// Requests a leader election for partition 0, and returns the error if it fails.
 async fn elect(admin: &Admin, topic: &str, unclean: bool) -> Option<ErrorCode> {
-    let errors = admin.elect_leaders(Some(&[(topic.to_owned(), 0)]), unclean).await.expect("an answer");
-    errors.first().map(|errors| errors.error.code().expect("the controller's reason"))
+    let errors =
+        admin.elect_leaders(Some(&[(topic.to_owned(), 0)]), unclean).await.expect("the request should get a response");
+    errors.first().map(|errors| errors.error.code().expect("the error should have a code"))
 }
 
 /// Waits until partition 0 has this leader and this ISR, in any order.
@@ -66,7 +71,10 @@ async fn wait_for_leader_and_isr(admin: &Admin, topic: &str, leader: i32, isr: &
 async fn metric(cluster: &Cluster, name: &str) -> i64 {
     let (text, start) = (cluster.metrics().await, format!("thalweg_{name} "));
     let values = text.lines().filter_map(|line| line.strip_prefix(&start));
-    values.map(|value| value.parse::<i64>().expect("a number")).reduce(|a, b| a + b).expect("it is exported")
+    values
+        .map(|value| value.parse::<i64>().expect("the metric value should be a number"))
+        .reduce(|a, b| a + b)
+        .expect("the metric should be exported")
 }
 
 async fn wait_for_metrics(cluster: &Cluster, expected: &[(&str, i64)]) {
@@ -114,14 +122,16 @@ async fn out_of_sync_replica_leads_only_after_unclean_election() {
     cluster.wait_ready().await;
     wait_for_metrics(&cluster, &[("fenced_brokers", 1), ("offline_partitions", 1), ("elections_total", 0)]).await;
     assert_eq!(elect(&admin, "t", false).await, Some(ErrorCode::PreferredLeaderNotAvailable));
-    assert_eq!(admin.describe_topic("t").await.expect("it is known").partitions[0].leader, -1);
+    assert_eq!(admin.describe_topic("t").await.expect("the topic should exist").partitions[0].leader, -1);
 
     assert_eq!(elect(&admin, "t", true).await, None);
     wait_for_leader_and_isr(&admin, "t", 3, &[3]).await;
     wait_for_metrics(&cluster, &[("offline_partitions", 0), ("elections_total", 1)]).await;
     // The records that only node 2 had are lost, and node 2 truncates them when it returns. That leaves a gap in the
     // first producer's sequence, so continue with a new producer.
-    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     produce(&producer, "t", 10..13).await;
     cluster.start_node(2);
     wait_for_leader_and_isr(&admin, "t", 3, &[2, 3]).await;
@@ -142,11 +152,13 @@ async fn i3_follower_truncates_below_log_start_after_unclean_election() {
     produce(&producer, "t", 0..5).await;
     cluster.stop(3).await;
     produce(&producer, "t", 5..10).await;
-    assert_eq!(admin.delete_records("t", 0, 8).await.expect("they are deleted"), 8);
+    assert_eq!(admin.delete_records("t", 0, 8).await.expect("the records should be deleted"), 8);
     cluster.stop(2).await;
     cluster.start_node(3);
     wait_for_leader_and_isr(&admin, "t", 3, &[3]).await;
-    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     produce(&producer, "t", 10..16).await;
     // After the crash, only the checkpoint records the log start offset.
     cluster.start_node(2);
@@ -180,7 +192,10 @@ async fn leader_throttle_delays_reassignment_until_removed() {
     let (cluster, admin, producer) = setup("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION]).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("leader.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
-        admin.alter_configs(&ConfigResource::Broker(Some(1)), &changes).await.expect("the rate is changed");
+        admin
+            .alter_configs(&ConfigResource::Broker(Some(1)), &changes)
+            .await
+            .expect("the throttle rate should be changed");
     };
     set_rate(Some("1")).await;
     create_topic(&admin, "held", &[1], &[("leader.replication.throttled.replicas", "0:1")]).await;
@@ -188,18 +203,18 @@ async fn leader_throttle_delays_reassignment_until_removed() {
     produce(&producer, "held", 0..40).await;
     produce(&producer, "free", 0..40).await;
     reassign(&admin, "held", &[2]).await;
-    wait_until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
+    wait_until("replication has started", async || cluster.log_bytes(2, "held-0") > 0).await;
     // An unthrottled reassignment of the same size between the same nodes serves as a clock: it starts later and
     // finishes first.
     reassign(&admin, "free", &[2]).await;
     wait_for_leader_and_isr(&admin, "free", 2, &[2]).await;
-    let moving = admin.reassignments().await.expect("an answer");
+    let moving = admin.reassignments().await.expect("the request should get a response");
     assert_eq!(moving.iter().map(|one| (&*one.topic, &*one.adding)).collect::<Vec<_>>(), [("held", &[2][..])]);
     assert!(cluster.log_bytes(2, "held-0") < cluster.log_bytes(1, "held-0") / 2);
 
     set_rate(None).await;
     wait_for_leader_and_isr(&admin, "held", 2, &[2]).await;
-    assert_eq!(admin.reassignments().await.expect("an answer"), []);
+    assert_eq!(admin.reassignments().await.expect("the request should get a response"), []);
     assert_eq!(consume(admin.client(), "held", 40).await, (0..40).collect::<Vec<_>>());
 }
 
@@ -210,19 +225,22 @@ async fn follower_respects_its_throttle_until_removed() {
     let (cluster, admin, producer) = setup("throttled-follower", &configs).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("follower.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
-        admin.alter_configs(&ConfigResource::Broker(Some(2)), &changes).await.expect("the rate is changed");
+        admin
+            .alter_configs(&ConfigResource::Broker(Some(2)), &changes)
+            .await
+            .expect("the throttle rate should be changed");
     };
     set_rate(Some("1")).await;
     create_topic(&admin, "held", &[1], &[("follower.replication.throttled.replicas", "0:2")]).await;
     produce(&producer, "held", 0..40).await;
     reassign(&admin, "held", &[2]).await;
-    wait_until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
+    wait_until("replication has started", async || cluster.log_bytes(2, "held-0") > 0).await;
     // An idle controller writes a record twice a second, which serves as a clock.
-    let records = async || admin.describe_quorum().await.expect("an answer").high_watermark;
+    let records = async || admin.describe_quorum().await.expect("the request should get a response").high_watermark;
     let before = records().await;
-    wait_until("ten more are written", async || records().await >= before + 10).await;
+    wait_until("ten more metadata records are written", async || records().await >= before + 10).await;
     let batches = cluster.log_bytes(2, "held-0") * 40 / cluster.log_bytes(1, "held-0");
-    assert!(batches <= 2, "{batches} batches were copied");
+    assert!(batches <= 2, "{batches} batches were replicated despite the throttle");
 
     set_rate(None).await;
     wait_for_leader_and_isr(&admin, "held", 2, &[2]).await;
@@ -233,13 +251,14 @@ async fn replication_and_leader_hints_use_the_correct_listener() {
     let cluster = Cluster::start_with("two-listeners", 3, 1, &TWO_LISTENERS);
     cluster.wait_ready().await;
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let outside = Client::connect(&cluster.bootstrap(), alice).await.expect("she is known");
-    let inside =
-        Client::connect(&cluster.inter_broker_addresses(), ClientOptions::default()).await.expect("a node answers");
+    let outside = Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate");
+    let inside = Client::connect(&cluster.inter_broker_addresses(), ClientOptions::default())
+        .await
+        .expect("the client should connect");
     let admin = Admin::new(outside.clone());
     create_topic(&admin, "t", &[1, 2, 3], &[("min.insync.replicas", "3")]).await;
     let confirmed_by_all = ProducerOptions { acks: Acks::All, ..ProducerOptions::default() };
-    let producer = Producer::new(outside.clone(), confirmed_by_all).await.expect("a producer");
+    let producer = Producer::new(outside.clone(), confirmed_by_all).await.expect("the producer should be created");
     produce(&producer, "t", 0..5).await;
     assert_eq!(consume(&outside, "t", 5).await, (0..5).collect::<Vec<_>>());
 
@@ -247,7 +266,7 @@ async fn replication_and_leader_hints_use_the_correct_listener() {
     reassign(&admin, "t", &[2, 1, 3]).await;
     assert_eq!(elect(&admin, "t", false).await, None);
     wait_for_leader_and_isr(&admin, "t", 2, &[1, 2, 3]).await;
-    let topic = admin.describe_topic("t").await.expect("it is known");
+    let topic = admin.describe_topic("t").await.expect("the topic should exist");
     let leader = (2, topic.partitions[0].leader_epoch);
     for (client, addresses) in [(&outside, cluster.bootstrap()), (&inside, cluster.inter_broker_addresses())] {
         let addresses: Vec<&str> = addresses.split(',').collect();
@@ -261,7 +280,8 @@ async fn replication_and_leader_hints_use_the_correct_listener() {
         let hint =
             |code: ErrorCode| LeaderHint { code: code.code(), leader, endpoints: vec![(2, addresses[1].to_owned())] };
         assert_eq!(produce_to_node_3(client, topic.id).await, hint(ErrorCode::NotLeaderOrFollower));
-        wait_until("node 3 follows it", async || fetch_from_node_3(client, topic.id, 16).await.code != 0).await;
+        wait_until("node 3 follows the new leader", async || fetch_from_node_3(client, topic.id, 16).await.code != 0)
+            .await;
         for version in 16..=18 {
             assert_eq!(
                 fetch_from_node_3(client, topic.id, version).await,
@@ -289,9 +309,9 @@ async fn produce_to_node_3(client: &Client, topic_id: Uuid) -> LeaderHint {
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
     let topic = TopicProduceData { topic_id, partition_data: vec![data], ..Default::default() };
     let request = ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() };
-    let channel = client.channel(PoolId::SHARED, 3).await.expect("a connection");
-    let frame = channel.send(&request, 13).await.expect("an answer");
-    let response = frame.decode().expect("a Produce response");
+    let channel = client.channel(PoolId::SHARED, 3).await.expect("the connection should open");
+    let frame = channel.send(&request, 13).await.expect("the request should get a response");
+    let response = frame.decode().expect("the Produce response should decode");
     let partition = &response.responses[0].partition_responses[0];
     let endpoints = response.node_endpoints.iter().map(|at| (at.node_id, format!("{}:{}", at.host, at.port)));
     let leader = (partition.current_leader.leader_id, partition.current_leader.leader_epoch);
@@ -303,9 +323,9 @@ async fn fetch_from_node_3(client: &Client, topic_id: Uuid, version: i16) -> Lea
     let partition = FetchPartition { current_leader_epoch: 0, partition_max_bytes: 1_000, ..Default::default() };
     let topic = FetchTopic { topic_id, partitions: vec![partition], ..Default::default() };
     let request = FetchRequest { topics: vec![topic], ..Default::default() };
-    let channel = client.channel(PoolId::SHARED, 3).await.expect("a connection");
-    let frame = channel.send(&request, version).await.expect("an answer");
-    let response = frame.decode().expect("a Fetch response");
+    let channel = client.channel(PoolId::SHARED, 3).await.expect("the connection should open");
+    let frame = channel.send(&request, version).await.expect("the request should get a response");
+    let response = frame.decode().expect("the Fetch response should decode");
     let partition_response = &response.responses[0].partitions[0];
     let endpoints = response.node_endpoints.iter().map(|at| (at.node_id, format!("{}:{}", at.host, at.port)));
     let leader = (partition_response.current_leader.leader_id, partition_response.current_leader.leader_epoch);
@@ -322,7 +342,8 @@ async fn sole_controller_moves_its_leaderships_before_stopping() {
     produce(&producer, "followed", 0..3).await;
     cluster.stop(1).await;
     for (topic, leader) in [("led", 2), ("followed", 3)] {
-        let partition = admin.describe_topic(topic).await.expect("the others know it").partitions.remove(0);
+        let partition =
+            admin.describe_topic(topic).await.expect("the remaining nodes should know the topic").partitions.remove(0);
         assert_eq!((partition.leader, partition.isr.len()), (leader, 2), "{topic}");
         produce(&producer, topic, 3..6).await;
     }

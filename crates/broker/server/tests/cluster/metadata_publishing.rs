@@ -19,7 +19,7 @@ const MANY_PARTITIONS: i32 = 256;
 type BlockGuard = mpsc::SyncSender<Infallible>;
 static GUARD_SENDER: OnceLock<tokio::sync::mpsc::Sender<BlockGuard>> = OnceLock::new();
 
-/// Replaces the memory release hook: sends the test a hold and blocks until it is dropped.
+/// Replaces the memory release hook: sends the test a guard and blocks until it is dropped.
 fn block_publisher(_: bool) {
     let Some(guards) = GUARD_SENDER.get() else { return };
     let (guard, ended) = mpsc::sync_channel(0);
@@ -38,9 +38,9 @@ async fn create_topic(client: &Client, name: &str, partitions: i32, replicas: &[
     let (assignments, name) = ((0..partitions).map(assign).collect(), name.to_owned().into());
     let topic = CreatableTopic { name, num_partitions: -1, replication_factor: -1, assignments, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
-    let channel = client.any_channel().await.expect("the node answers");
-    let response = client.send(&channel, &request).await.expect("an answer");
-    assert_eq!(response.decode().expect("a sound answer").topics[0].error_code, 0);
+    let channel = client.any_channel().await.expect("the connection should open");
+    let response = client.send(&channel, &request).await.expect("the request should get a response");
+    assert_eq!(response.decode().expect("the response should decode").topics[0].error_code, 0);
 }
 
 /// Node 2 learns of a topic and becomes the transaction's coordinator in one metadata change. It used to treat the
@@ -56,7 +56,7 @@ async fn i13_new_coordinator_writes_markers_to_unpublished_topic() {
     create_topic(&client, STATES, 1, &[3, 2]).await;
     create_topic(&client, "old", 1, &[1]).await;
     let (sender, mut guards) = tokio::sync::mpsc::channel(1);
-    GUARD_SENDER.set(sender).expect("only this test has holds");
+    GUARD_SENDER.set(sender).expect("only this test should set the guard sender");
     create_topic(&client, "first-hold", MANY_PARTITIONS, &[2]).await;
     let first_guard = guards.recv().await;
 
@@ -64,27 +64,28 @@ async fn i13_new_coordinator_writes_markers_to_unpublished_topic() {
     create_topic(&client, "second-hold", MANY_PARTITIONS, &[2]).await;
     let transactional = Some(TransactionOptions { id: "id".to_owned(), timeout: Duration::from_secs(600) });
     let producer = Producer::new(client.clone(), ProducerOptions { transactional, ..ProducerOptions::default() });
-    let producer = producer.await.expect("a producer");
-    producer.begin_transaction().expect("nothing is open");
+    let producer = producer.await.expect("the producer should be created");
+    producer.begin_transaction().expect("no transaction should be open");
     for topic in ["old", "new"] {
         let record = ProducerRecord { partition: Some(0), value: Some(b"7"), ..ProducerRecord::default() };
-        producer.send(topic, &record).await.expect("it is taken");
+        producer.send(topic, &record).await.expect("the record should be buffered");
     }
-    producer.flush().await.expect("both are appended");
+    producer.flush().await.expect("both records should be acknowledged");
     cluster.kill(3).await;
     let admin = Admin::new(client.clone());
     let has_moved = async || admin.describe_topic(STATES).await.is_ok_and(|topic| topic.partitions[0].leader == 2);
-    wait_until("node 2 leads the shard", has_moved).await;
+    wait_until("node 2 leads the coordinator partition", has_moved).await;
     // The records of a later change show node 2 that the election is committed.
     create_topic(&client, "later", 1, &[1]).await;
     let has_all = |quorum: QuorumDescription| {
         quorum.observers.iter().any(|node| node.node_id == 2 && node.log_end_offset >= quorum.high_watermark)
     };
-    wait_until("node 2 has fetched it", async || admin.describe_quorum().await.is_ok_and(has_all)).await;
+    wait_until("node 2 has fetched the metadata change", async || admin.describe_quorum().await.is_ok_and(has_all))
+        .await;
     drop(first_guard);
     let second_guard = guards.recv().await;
 
-    producer.commit().await.expect("it is committed");
+    producer.commit().await.expect("the transaction should commit");
     assert_eq!(read(&client, Isolation::ReadCommitted, "old", 0, 1).await, [7]);
     drop(second_guard);
     assert_eq!(read(&client, Isolation::ReadCommitted, "new", 0, 1).await, [7]);

@@ -104,7 +104,12 @@ impl Cluster {
         controllers: i32,
         configs: &[(&'static str, &'static str)],
     ) -> Cluster {
-        Self::with_quorum(name, nodes, Quorum::Static(usize::try_from(controllers).expect("a few")), configs)
+        Self::with_quorum(
+            name,
+            nodes,
+            Quorum::Static(usize::try_from(controllers).expect("the controller count should not be negative")),
+            configs,
+        )
     }
 
     pub(crate) fn with_quorum(
@@ -159,8 +164,8 @@ impl Cluster {
     pub(crate) fn replace_disk(&mut self, id: i32) {
         let (quorum, features) = (self.quorum, self.features.clone());
         let member = self.member(id);
-        std::fs::remove_dir_all(&*member.dir).expect("the folder goes");
-        std::fs::create_dir(&*member.dir).expect("a folder");
+        std::fs::remove_dir_all(&*member.dir).expect("the directory should be removed");
+        std::fs::create_dir(&*member.dir).expect("the directory should be created");
         member.format(id, Uuid(directory(id).0 + 1_000), quorum, &features);
     }
 
@@ -172,7 +177,7 @@ impl Cluster {
     }
 
     fn member(&mut self, id: i32) -> &mut Member {
-        &mut self.members[usize::try_from(id - 1).expect("nodes begin with 1")]
+        &mut self.members[usize::try_from(id - 1).expect("node IDs should start at 1")]
     }
 
     /// Starts a node.
@@ -188,18 +193,18 @@ impl Cluster {
     /// Starts a node in the environment `real`, with the cluster's seed and clock.
     pub(crate) fn start_node_in_env(&mut self, id: i32, real: Environment) {
         let properties = self.properties(id);
-        let startup = NodeConfig::from_properties(&properties).expect("a sound configuration");
+        let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");
         let clock_offset = Arc::clone(&self.clock_offset_ms);
         let member = self.member(id);
         member.start_count += 1;
         let seed = u64::try_from(id).expect("small") * 1_000 + member.start_count;
         let environment =
             Environment { seed, clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), clock_offset)), ..real };
-        member.node = Some(Node::start(startup.config, environment).expect("the node starts"));
+        member.node = Some(Node::start(startup.config, environment).expect("the node should start"));
     }
 
     fn properties(&self, id: i32) -> Properties {
-        let member = &self.members[usize::try_from(id - 1).expect("nodes begin with 1")];
+        let member = &self.members[usize::try_from(id - 1).expect("node IDs should start at 1")];
         let (clients, controllers) = (member.client_port.address(), member.controller_port.address());
         let both = ("broker,controller", format!("PLAINTEXT://{clients},CONTROLLER://{controllers}"));
         let (roles, mut listeners) = match self.quorum {
@@ -255,10 +260,11 @@ impl Cluster {
     pub(crate) async fn metrics(&self) -> String {
         let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
         let mut all = String::new();
-        for address in nodes.map(|node| node.metrics_addr().expect("it listens")) {
-            let mut stream = tokio::net::TcpStream::connect(address).await.expect("it is there");
-            stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.expect("it is asked");
-            stream.read_to_string(&mut all).await.expect("it answers");
+        for address in nodes.map(|node| node.metrics_addr().expect("the node should have a metrics listener")) {
+            let mut stream =
+                tokio::net::TcpStream::connect(address).await.expect("the metrics listener should accept connections");
+            stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.expect("the request should be sent");
+            stream.read_to_string(&mut all).await.expect("the response should be read");
         }
         all
     }
@@ -294,14 +300,15 @@ impl Cluster {
     /// Flips all bits of one byte of a file in a node's log directory.
     pub(crate) fn corrupt_byte(&self, id: usize, file: &str, at: usize) {
         let path = self.members[id - 1].dir.join(file);
-        let mut bytes = std::fs::read(&path).expect("the file is there");
+        let mut bytes = std::fs::read(&path).expect("the file should exist");
         bytes[at] ^= 0xff;
-        std::fs::write(path, bytes).expect("it can be written");
+        std::fs::write(path, bytes).expect("the file should be writable");
     }
 
     /// Removes a partition's directory from a stopped node.
     pub(crate) fn remove_partition_dir(&self, id: usize, partition: &str) {
-        std::fs::remove_dir_all(self.members[id - 1].dir.join(partition)).expect("the folder was there");
+        std::fs::remove_dir_all(self.members[id - 1].dir.join(partition))
+            .expect("the partition directory should exist");
     }
 
     /// Returns the text of a file in a node's log directory, or an empty string if it does not exist.
@@ -316,7 +323,7 @@ impl Cluster {
 
     /// Returns the bytes of a file in a node's log directory.
     pub(crate) fn read_bytes(&self, id: usize, file: &str) -> Vec<u8> {
-        std::fs::read(self.members[id - 1].dir.join(file)).expect("the file is there")
+        std::fs::read(self.members[id - 1].dir.join(file)).expect("the file should exist")
     }
 
     /// Returns the total size of a partition's segments on a node.
@@ -336,25 +343,26 @@ impl Cluster {
 
     /// Stops a node as if it were killed.
     pub(crate) async fn kill(&mut self, id: i32) {
-        let node = self.member(id).node.take().expect("a running node");
+        let node = self.member(id).node.take().expect("the node should be running");
         run_on_thread(move || drop(node)).await;
     }
 
     /// Stops a node cleanly.
     pub(crate) async fn stop(&mut self, id: i32) {
-        let node = self.member(id).node.take().expect("a running node");
-        run_on_thread(move || node.shutdown()).await.expect("a clean stop");
+        let node = self.member(id).node.take().expect("the node should be running");
+        run_on_thread(move || node.shutdown()).await.expect("the node should stop cleanly");
     }
 
     /// Waits until every running node is ready.
     pub(crate) async fn wait_ready(&self) {
         let all = || self.members.iter().filter_map(|member| member.node.as_ref()).all(Node::is_ready);
-        wait_until("all nodes serve", async || all()).await;
+        wait_until("all nodes are ready", async || all()).await;
     }
 
     /// Waits until every partition of a topic has `replicas` in-sync replicas.
     pub(crate) async fn wait_in_sync(&self, topic: &str, replicas: usize) {
-        let client = Client::connect(&self.bootstrap(), ClientOptions::default()).await.expect("a node answers");
+        let client =
+            Client::connect(&self.bootstrap(), ClientOptions::default()).await.expect("the client should connect");
         let admin = Admin::new(client);
         let are_in_sync = async || {
             let described = admin.describe_topic(topic).await;
@@ -368,8 +376,8 @@ impl Cluster {
 async fn run_on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let (done, outcome) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().spawn(move || drop(done.send(work())));
-    thread.expect("a thread");
-    outcome.await.expect("it ends")
+    thread.expect("the thread should spawn");
+    outcome.await.expect("the thread should finish")
 }
 
 pub(crate) async fn wait_until(description: &str, mut is_so: impl AsyncFnMut() -> bool) {
@@ -379,7 +387,10 @@ pub(crate) async fn wait_until(description: &str, mut is_so: impl AsyncFnMut() -
             ticker.tick().await;
         }
     };
-    assert!(tokio::time::timeout(TIMEOUT, ticker).await.is_ok(), "{description}: not within {TIMEOUT:?}");
+    assert!(
+        tokio::time::timeout(TIMEOUT, ticker).await.is_ok(),
+        "timed out after {TIMEOUT:?} waiting until {description}"
+    );
 }
 
 /// Returns the ID of a node's initial log directory.
@@ -409,7 +420,7 @@ impl Member {
         let levels: Vec<_> =
             levels.into_iter().map(|(name, level)| raft_runtime::feature_level(name, *level)).collect();
         let written = raft_runtime::write_bootstrap(&RealDisk::new(), &self.dir, now, &levels, voters.as_ref());
-        written.expect("the bootstrap snapshot");
+        written.expect("the bootstrap snapshot should be written");
         let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id, directory_id: Some(directory_id) };
         meta.store(&RealDisk::new(), &self.dir).expect("meta.properties");
     }
@@ -420,9 +431,9 @@ pub(crate) fn values(records: &PartitionRecords) -> Vec<u32> {
     let mut values = Vec::new();
     let number = |value: Option<&[u8]>| std::str::from_utf8(value?).ok()?.parse().ok();
     let mut visit = |record: &record::RecordView<'_>| {
-        values.push(number(record.value).expect("a number"));
+        values.push(number(record.value).expect("the value should be a number"));
         ControlFlow::Continue(())
     };
-    records.for_each(&mut visit).expect("the records can be read");
+    records.for_each(&mut visit).expect("the records should decode");
     values
 }

@@ -22,16 +22,16 @@ async fn new_connections_use_dynamic_security_configs() {
     let connect =
         async |user: &str| Client::connect(&bootstrap, options(security("SASL_SSL", "PLAIN", user, "s3cret"))).await;
     let alice = options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
-    let admin = Admin::new(Client::connect(&bootstrap, alice).await.expect("she is known"));
+    let admin = Admin::new(Client::connect(&bootstrap, alice).await.expect("alice should authenticate"));
     assert!(connect("carol").await.is_err());
 
     // Add another user, whose password must stay hidden.
     let users = format!("{} user_carol=\"s3cret\";", USERS.trim_end_matches(';'));
     let name = "listener.name.plaintext.plain.sasl.jaas.config";
     assert_eq!(alter(&admin, name, Some(&users)).await, Ok(()));
-    wait_until("carol is known", async || connect("carol").await.is_ok()).await;
-    let described = admin.describe_configs(&NODE).await.expect("the node tells its configs");
-    let entry = described.iter().find(|entry| entry.name == name).expect("it is set");
+    wait_until("carol can authenticate", async || connect("carol").await.is_ok()).await;
+    let described = admin.describe_configs(&NODE).await.expect("DescribeConfigs should succeed");
+    let entry = described.iter().find(|entry| entry.name == name).expect("the config should be listed");
     assert!(entry.sensitive && entry.value.is_none(), "S45: {entry:?}");
 
     // Invalid values are rejected and change nothing.
@@ -52,7 +52,7 @@ async fn new_connections_use_dynamic_security_configs() {
 
     // Client certificates are required from now on, including after a restart.
     assert_eq!(alter(&admin, "listener.name.plaintext.ssl.client.auth", Some("required")).await, Ok(()));
-    wait_until("who has no certificate is refused", async || connect("carol").await.is_err()).await;
+    wait_until("clients without a certificate are rejected", async || connect("carol").await.is_err()).await;
     cluster.kill(1).await;
     cluster.start_node(1);
     cluster.wait_ready().await;
@@ -67,17 +67,20 @@ async fn cordoned_log_dir_accepts_records_but_no_new_partitions() {
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
     let topic = |name: &str| NewTopic { name: name.to_owned(), ..NewTopic::default() };
-    admin.create_topic(&topic("t"), false).await.expect("the topic is made");
+    admin.create_topic(&topic("t"), false).await.expect("the topic should be created");
     let create_error = async || admin.create_topic(&topic("u"), true).await.err().map(|error| error.code());
     let rejected = Some(Some(ErrorCode::InvalidReplicationFactor));
 
     assert_eq!(alter(&admin, "cordoned.log.dirs", Some("*")).await, Ok(()));
-    wait_until("the controller knows of it", async || create_error().await == rejected).await;
+    wait_until("the controller knows that the log directory is cordoned", async || create_error().await == rejected)
+        .await;
     assert_eq!(admin.create_partitions("t", 2, false).await.err().map(|error| error.code()), rejected);
-    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     crate::produce(&producer, "t", 0..2).await;
     assert_eq!(crate::consume(admin.client(), "t", 2).await, [0, 1]);
 
     assert_eq!(alter(&admin, "cordoned.log.dirs", None).await, Ok(()));
-    wait_until("topics can be made again", async || create_error().await.is_none()).await;
+    wait_until("topics can be created again", async || create_error().await.is_none()).await;
 }

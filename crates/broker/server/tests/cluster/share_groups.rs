@@ -17,7 +17,7 @@ use types::{ErrorCode, Uuid};
 pub(super) async fn reset_to_earliest(client: &Client, group: &str) {
     let changes = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
     let resource = ConfigResource::Group(group.to_owned());
-    Admin::new(client.clone()).alter_configs(&resource, &changes).await.expect("the config is there");
+    Admin::new(client.clone()).alter_configs(&resource, &changes).await.expect("the group config should be set");
 }
 
 pub(super) fn member(client: &Client, group: &str) -> ShareConsumer {
@@ -34,12 +34,17 @@ pub(super) fn member(client: &Client, group: &str) -> ShareConsumer {
 pub(super) async fn consume_shared(member: &mut ShareConsumer, count: usize, releases: bool) -> Vec<(u32, i16)> {
     let mut received = Vec::new();
     while received.len() < count {
-        let polled = tokio::time::timeout(TIMEOUT, member.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, member.poll())
+            .await
+            .expect("the poll should not time out")
+            .expect("the poll should succeed");
         for records in polled {
             let mut acks = Vec::new();
             let read = records.for_each(&mut |record, deliveries| {
-                let value: u32 =
-                    std::str::from_utf8(record.value.expect("a value")).expect("text").parse().expect("a number");
+                let value: u32 = std::str::from_utf8(record.value.expect("the record should have a value"))
+                    .expect("text")
+                    .parse()
+                    .expect("the value should be a number");
                 acks.push((
                     record.offset.0,
                     if releases && value.is_multiple_of(3) {
@@ -51,10 +56,10 @@ pub(super) async fn consume_shared(member: &mut ShareConsumer, count: usize, rel
                 received.push((value, deliveries));
                 ControlFlow::Continue(())
             });
-            read.expect("whole batches");
+            read.expect("the batches should decode");
             acks.iter().for_each(|(offset, ack_type)| member.acknowledge_one(&records, *offset, *ack_type));
         }
-        member.commit().await.expect("it is written");
+        member.commit().await.expect("the acknowledgements should be committed");
     }
     received
 }
@@ -68,7 +73,7 @@ async fn accepted_records_are_not_redelivered_after_node_failures() {
     let mut first = member(&client, "workers");
     let received = consume_shared(&mut first, 30, true).await;
     assert_eq!(received, (0..30).map(|value| (value, 1)).collect::<Vec<_>>());
-    first.leave().await.expect("it leaves");
+    first.leave().await.expect("the member should leave the group");
     for node in 1..=3 {
         cluster.kill(node).await;
         let mut next = member(&client, "workers");
@@ -79,8 +84,8 @@ async fn accepted_records_are_not_redelivered_after_node_failures() {
         let mut received = consume_shared(&mut next, again.len() + 3, false).await;
         received.sort_unstable();
         let expected = again.into_iter().map(|value| (value, 2)).chain((at..at + 3).map(|value| (value, 1)));
-        assert_eq!(received, expected.collect::<Vec<_>>(), "after node {node} went");
-        next.leave().await.expect("it leaves");
+        assert_eq!(received, expected.collect::<Vec<_>>(), "after node {node} went down");
+        next.leave().await.expect("the member should leave the group");
         cluster.start_node(node);
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
@@ -95,7 +100,10 @@ async fn members_share_a_partition_and_leaving_releases_records() {
     let (mut one, mut other) = (member(&client, "workers"), member(&client, "workers"));
     one.set_max_records(5);
     let held: usize = loop {
-        let polled = tokio::time::timeout(TIMEOUT, one.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, one.poll())
+            .await
+            .expect("the poll should not time out")
+            .expect("the poll should succeed");
         if !polled.is_empty() {
             break polled.len();
         }
@@ -103,11 +111,11 @@ async fn members_share_a_partition_and_leaving_releases_records() {
     assert_eq!(held, 1);
     let mut received = consume_shared(&mut other, 15, false).await;
     // Leave without acknowledging the five acquired records.
-    one.leave().await.expect("it leaves");
+    one.leave().await.expect("the member should leave the group");
     received.extend(consume_shared(&mut other, 5, false).await);
     received.sort_unstable();
     assert_eq!(received, (0..20).map(|value| (value, if value < 5 { 2 } else { 1 })).collect::<Vec<_>>());
-    let offsets = Admin::new(client.clone()).share_offsets("workers").await.expect("it is known");
+    let offsets = Admin::new(client.clone()).share_offsets("workers").await.expect("the share group should exist");
     assert_eq!(offsets.values().map(|offset| offset.lag).collect::<Vec<_>>(), [Some(0)]);
 }
 
@@ -123,11 +131,11 @@ async fn setup_idle_group(name: &str) -> (Cluster, Admin, Producer) {
     let client = crate::client(&cluster).await;
     reset_to_earliest(&client, "workers").await;
     let options = ProducerOptions { acks: Acks::Leader, linger: Duration::ZERO, ..ProducerOptions::default() };
-    let producer = Producer::new(client.clone(), options).await.expect("a producer");
+    let producer = Producer::new(client.clone(), options).await.expect("the producer should be created");
     produce(&producer, "t", 0..1).await;
     let mut first = member(&client, "workers");
     consume_shared(&mut first, 1, false).await;
-    first.leave().await.expect("it leaves");
+    first.leave().await.expect("the member should leave the group");
     (cluster, Admin::new(client), producer)
 }
 
@@ -135,7 +143,7 @@ async fn setup_idle_group(name: &str) -> (Cluster, Admin, Producer) {
 #[tokio::test]
 async fn deleted_topic_does_not_end_share_fetch_wait_early() {
     let (cluster, admin, producer) = setup_idle_group("shares-deleted").await;
-    let ids = [admin.describe_topic("t").await.expect("it is there").id, Uuid(99)];
+    let ids = [admin.describe_topic("t").await.expect("the topic should exist").id, Uuid(99)];
     let topic = |topic_id| FetchTopic { topic_id, partitions: vec![FetchPartition::default()], ..Default::default() };
     let request = ShareFetchRequest {
         group_id: Some("workers".into()),
@@ -146,13 +154,19 @@ async fn deleted_topic_does_not_end_share_fetch_wait_early() {
         topics: ids.map(topic).to_vec(),
         ..ShareFetchRequest::default()
     };
-    let channel = crate::client(&cluster).await.any_channel().await.expect("a connection");
-    let waiting = channel.start(&request, 1, TIMEOUT).await.expect("it is sent");
+    let channel = crate::client(&cluster).await.any_channel().await.expect("the connection should open");
+    let waiting = channel.start(&request, 1, TIMEOUT).await.expect("the request should be sent");
     produce(&producer, "t", 1..2).await;
-    let frame = waiting.response().await.expect("an answer");
-    let response = frame.decode().expect("a ShareFetch response");
-    let topic_response =
-        |id| &response.responses.iter().find(|topic| topic.topic_id == id).expect("it is named").partitions[0];
+    let frame = waiting.response().await.expect("the request should get a response");
+    let response = frame.decode().expect("the ShareFetch response should decode");
+    let topic_response = |id| {
+        &response
+            .responses
+            .iter()
+            .find(|topic| topic.topic_id == id)
+            .expect("the response should list the topic")
+            .partitions[0]
+    };
     assert_eq!(topic_response(ids[0]).acquired_records.len(), 1);
     assert_eq!(topic_response(ids[1]).error_code, ErrorCode::UnknownTopicId.code());
 }
@@ -162,7 +176,7 @@ async fn share_group_lag_includes_records_acked_with_acks_1() {
     let (_cluster, admin, producer) = setup_idle_group("shares-lag").await;
     for value in 1..20 {
         produce(&producer, "t", value..value + 1).await;
-        let offsets = admin.share_offsets("workers").await.expect("it is known");
+        let offsets = admin.share_offsets("workers").await.expect("the share group should exist");
         assert_eq!(offsets.values().map(|offset| offset.lag).collect::<Vec<_>>(), [Some(i64::from(value))]);
     }
 }

@@ -34,21 +34,21 @@ async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster
 async fn create_topic(admin: &Admin, name: &str, replicas: &[i32]) {
     let assignments = BTreeMap::from([(0, replicas.to_vec())]);
     let topic = NewTopic { name: name.to_owned(), assignments, ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("the topic is made");
+    admin.create_topic(&topic, false).await.expect("the topic should be created");
 }
 
 async fn commit(admin: &Admin, offset: i64) {
     let committed = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
     let offsets = BTreeMap::from([(("t".into(), 0), committed)]);
-    admin.commit_group_offsets("g", &offsets).await.expect("it is committed");
+    admin.commit_group_offsets("g", &offsets).await.expect("the offsets should be committed");
 }
 
 /// Returns the group's committed offset as reported by `node`, or the error code.
 async fn committed_offset_on(client: &Client, node: i32, require_stable: bool) -> Result<i64, i16> {
     let request = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable, ..Default::default() };
-    let channel = client.channel(PoolId::SHARED, node).await.expect("a connection");
-    let frame = channel.send(&request, 7).await.expect("an answer");
-    let response = frame.decode().expect("an OffsetFetch response");
+    let channel = client.channel(PoolId::SHARED, node).await.expect("the connection should open");
+    let frame = channel.send(&request, 7).await.expect("the request should get a response");
+    let response = frame.decode().expect("the OffsetFetch response should decode");
     response.topics.first().map(|topic| topic.partitions[0].committed_offset).ok_or(response.error_code)
 }
 
@@ -74,10 +74,13 @@ async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
     peers.set_drop_filter(FetchDropFilter::All);
     // A new replica cannot fetch from node 3, which does not know about it, so remove node 3 first.
     for replicas in [&before[1..], after] {
-        let errors = admin.reassign(&[(OFFSETS.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
+        let errors = admin
+            .reassign(&[(OFFSETS.to_owned(), 0, Some(replicas.to_vec()))])
+            .await
+            .expect("the request should get a response");
         assert!(errors.is_empty(), "{errors:?}");
     }
-    wait_until("node 1 coordinates", async || committed_offset_on(admin.client(), 1, true).await == Ok(5)).await;
+    wait_until("node 1 is the coordinator", async || committed_offset_on(admin.client(), 1, true).await == Ok(5)).await;
     commit(&admin, 9).await;
     assert_eq!(committed_offset_on(admin.client(), 1, true).await, Ok(9));
     // Negative control: a read without `require_stable` is served from node 3's stale state.
@@ -99,10 +102,10 @@ async fn stable_offsets_are_returned_when_a_follower_is_dead() {
 async fn delete_records_before(client: &Client, offset: i64) -> (i16, i64) {
     let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
     let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
-    let channel = client.channel(PoolId::SHARED, 1).await.expect("a connection");
+    let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let request = DeleteRecordsRequest { topics, timeout_ms: 0, ..Default::default() };
-    let frame = channel.send(&request, 2).await.expect("an answer");
-    let response = frame.decode().expect("a DeleteRecords response");
+    let frame = channel.send(&request, 2).await.expect("the request should get a response");
+    let response = frame.decode().expect("the DeleteRecords response should decode");
     let result = &response.topics[0].partitions[0];
     (result.error_code, result.low_watermark)
 }
@@ -113,14 +116,17 @@ async fn delete_records_before(client: &Client, offset: i64) -> (i16, i64) {
 async fn i11_low_watermark_is_the_lowest_log_start_in_the_isr() {
     let (_cluster, admin, peers) = setup("low-watermark", &[("replica.lag.time.max.ms", "3600000")]).await;
     create_topic(&admin, "t", &[1, 3]).await;
-    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     produce(&producer, "t", 0..9).await;
-    assert_eq!(admin.delete_records("t", 0, 2).await.expect("both replicas delete"), 2);
+    assert_eq!(admin.delete_records("t", 0, 2).await.expect("both replicas should delete the records"), 2);
     peers.set_drop_filter(FetchDropFilter::All);
     assert_eq!(delete_records_before(admin.client(), 7).await, (ErrorCode::RequestTimedOut.code(), -1));
     assert_eq!(delete_records_before(admin.client(), 1).await, (0, 2));
     peers.set_drop_filter(FetchDropFilter::Nothing);
-    wait_until("node 3 has deleted them too", async || delete_records_before(admin.client(), 1).await == (0, 7)).await;
+    wait_until("node 3 has deleted the records too", async || delete_records_before(admin.client(), 1).await == (0, 7))
+        .await;
 }
 
 /// The leader has dropped the epochs of its deleted records, so it cannot report where such a log diverged. The
@@ -129,9 +135,11 @@ async fn i11_low_watermark_is_the_lowest_log_start_in_the_isr() {
 #[tokio::test]
 async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
     let (mut cluster, admin, peers) = setup("diverged-below", &[("min.insync.replicas", "1")]).await;
-    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     let hasty = ProducerOptions { acks: Acks::Leader, idempotent: false, ..ProducerOptions::default() };
-    let hasty = Producer::new(admin.client().clone(), hasty).await.expect("a producer");
+    let hasty = Producer::new(admin.client().clone(), hasty).await.expect("the producer should be created");
     let topics = [("ends-there", 2), ("ends-later", 3)];
     for (topic, _) in topics {
         create_topic(&admin, topic, &[2, 3]).await;
@@ -153,10 +161,19 @@ async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
         let value = vec![0; 600_000];
         for _ in 1..3 {
             let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
-            producer.send(topic, &record).await.expect("it is taken").wait().await.expect("it is confirmed");
+            producer
+                .send(topic, &record)
+                .await
+                .expect("the record should be buffered")
+                .wait()
+                .await
+                .expect("the record should be acknowledged");
         }
-        assert_eq!(admin.delete_records(topic, 0, 3).await.expect("node 3 deletes them"), 3);
-        wait_until("their segment is removed", async || cluster.log_bytes(3, &format!("{topic}-0")) == 0).await;
+        assert_eq!(admin.delete_records(topic, 0, 3).await.expect("node 3 should delete the records"), 3);
+        wait_until("the segment of the deleted records is removed", async || {
+            cluster.log_bytes(3, &format!("{topic}-0")) == 0
+        })
+        .await;
         produce(&producer, topic, 3..6).await;
     }
     cluster.start_node(2);
@@ -178,8 +195,9 @@ async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
 async fn liveness_probes_do_not_use_controller_security_settings() {
     let (cluster, _, peers) = setup("signs", &[]).await;
     let brokers: Vec<String> = cluster.bootstrap().split(',').map(str::to_owned).collect();
-    let client = Client::connect(&brokers[2], ClientOptions::default()).await.expect("node 3 answers");
-    wait_until("it lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3))
+    let client =
+        Client::connect(&brokers[2], ClientOptions::default()).await.expect("the client should connect to node 3");
+    wait_until("node 3 lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3))
         .await;
     let sent = peers.destinations();
     assert!(!sent.is_empty() && brokers.iter().all(|broker| !sent.contains(broker)), "{sent:?}");
@@ -194,18 +212,20 @@ async fn request_to_frozen_controller_is_retried_on_its_successor() {
     cluster.stop(4).await;
     let peers = start_intercepted(&mut cluster, 4);
     cluster.wait_ready().await;
-    let address = cluster.bootstrap().rsplit(',').next().expect("four addresses").to_owned();
-    let client = Client::connect(&address, ClientOptions::default()).await.expect("node 4 answers");
-    let active = Admin::new(client.clone()).describe_quorum().await.expect("an answer").leader_id;
+    let address = cluster.bootstrap().rsplit(',').next().expect("the bootstrap list should not be empty").to_owned();
+    let client =
+        Client::connect(&address, ClientOptions::default()).await.expect("the client should connect to node 4");
+    let active =
+        Admin::new(client.clone()).describe_quorum().await.expect("the request should get a response").leader_id;
     let mut unanswered = peers.intercept_next(ApiKey::Envelope);
     let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
-    let channel = client.any_channel().await.expect("a connection");
-    let sent = channel.start(&request, 7, crate::TIMEOUT).await.expect("it is sent");
+    let channel = client.any_channel().await.expect("the connection should open");
+    let sent = channel.start(&request, 7, crate::TIMEOUT).await.expect("the request should be sent");
     let _dropped_request = unanswered.recv().await;
     cluster.kill(active).await;
-    let frame = sent.response().await.expect("an answer");
-    assert_eq!(frame.decode().expect("a CreateTopics response").topics[0].error_code, 0);
+    let frame = sent.response().await.expect("the request should get a response");
+    assert_eq!(frame.decode().expect("the CreateTopics response should decode").topics[0].error_code, 0);
 }
 
 /// Regression test: the broker gave up, so its replicas on a new disk never joined the ISR.
@@ -225,14 +245,15 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
     let error_response =
         AssignReplicasToDirsResponse { error_code: ErrorCode::KafkaStorageError.code(), ..Default::default() };
     let mut writer = Writer::default();
-    error_response.encode(&mut writer, 0).expect("it fits its version");
+    error_response.encode(&mut writer, 0).expect("the response should encode");
     // The replica needs at most two assignments: one marking it lost and one for its new directory.
     for is_last in [false, false, true] {
-        let responder = tokio::time::timeout(crate::TIMEOUT, caught.recv()).await.expect("it is told again");
+        let responder =
+            tokio::time::timeout(crate::TIMEOUT, caught.recv()).await.expect("the request should be retried");
         if !is_last {
             caught = peers.intercept_next(ApiKey::AssignReplicasToDirs);
         }
-        responder.expect("a request")(Ok(writer.buf.clone().into()));
+        responder.expect("a request should be intercepted")(Ok(writer.buf.clone().into()));
     }
     cluster.wait_in_sync("t", 2).await;
 }
@@ -242,14 +263,14 @@ async fn follower_serves_nothing_beyond_its_high_watermark() {
     let (cluster, admin, peers) = setup("follower-reads", &[("replica.lag.time.max.ms", "3600000")]).await;
     create_topic(&admin, "t", &[1, 2, 3]).await;
     let options = ProducerOptions { acks: Acks::Leader, ..ProducerOptions::default() };
-    let producer = Producer::new(admin.client().clone(), options).await.expect("a producer");
-    let follower = admin.client().channel(PoolId::SHARED, 2).await.expect("a connection");
+    let producer = Producer::new(admin.client().clone(), options).await.expect("the producer should be created");
+    let follower = admin.client().channel(PoolId::SHARED, 2).await.expect("the connection should open");
     let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() }];
     let topics = vec![FetchTopic { topic: "t".into(), partitions, ..FetchTopic::default() }];
     let fetch = FetchRequest { replica_id: -1, session_epoch: -1, topics, ..FetchRequest::default() };
     let visible = async || {
-        let frame = follower.send(&fetch, 11).await.expect("an answer");
-        let response = frame.decode().expect("a Fetch response");
+        let frame = follower.send(&fetch, 11).await.expect("the request should get a response");
+        let response = frame.decode().expect("the Fetch response should decode");
         let data = &response.responses[0].partitions[0];
         (data.error_code, data.records.len() as u64)
     };
@@ -259,5 +280,5 @@ async fn follower_serves_nothing_beyond_its_high_watermark() {
     wait_until("node 2 has the record", async || cluster.log_bytes(2, "t-0") > 0).await;
     assert_eq!(visible().await, (0, 0));
     peers.set_drop_filter(FetchDropFilter::Nothing);
-    wait_until("node 2 shows it", async || visible().await == (0, cluster.log_bytes(2, "t-0"))).await;
+    wait_until("node 2 exposes the record", async || visible().await == (0, cluster.log_bytes(2, "t-0"))).await;
 }

@@ -16,7 +16,7 @@ use streams::{App, Error, ErrorPolicy, GroupProtocol, Handle, StreamsOptions};
 use test_util::TempDir;
 
 #[path = "../../../../clients/streams/examples/word_count.rs"]
-#[expect(dead_code, reason = "its main function is for those who run it")]
+#[expect(dead_code, reason = "the tests do not call the example's main function")]
 mod word_count;
 
 /// Configs for a single node, which holds the only replica of the internal topics.
@@ -39,7 +39,8 @@ fn count_words(panic_at: usize) -> impl FnOnce(&StreamsBuilder) {
     let seen = Arc::new(AtomicUsize::new(0));
     move |builder| {
         let words = builder.stream::<String, String>("lines");
-        let words = words.peek(move |_, _| assert_ne!(seen.fetch_add(1, Ordering::Relaxed), panic_at, "as planned"));
+        let words =
+            words.peek(move |_, _| assert_ne!(seen.fetch_add(1, Ordering::Relaxed), panic_at, "intentional panic"));
         words.group_by(|_, word| word.clone()).count("counts").to_stream().to("counts-of-words");
     }
 }
@@ -59,7 +60,7 @@ async fn setup(name: &str, results: &str) -> (Cluster, Client) {
     setup_with_delay(name, results, "0").await
 }
 
-/// Starts a node like `begin`, with the given initial rebalance delay.
+/// Starts a node like `setup`, with the given initial rebalance delay.
 async fn setup_with_delay(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
     let delays =
         [("group.initial.rebalance.delay.ms", delay_ms), ("group.streams.initial.rebalance.delay.ms", delay_ms)];
@@ -79,7 +80,7 @@ async fn setup_with_configs(name: &str, results: &str, configs: &[(&'static str,
 
 async fn create_topic(client: &Client, topic: &str) {
     let topic = NewTopic { name: topic.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
 }
 
 /// Produces each word `times` times.
@@ -88,15 +89,16 @@ async fn write(client: &Client, times: i32) {
 }
 
 async fn produce_words(client: &Client, topic: &str, times: i32) {
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for at in 0..times {
         for word in WORDS {
             let (partition, value) = (Some(at % PARTITIONS), Some(word.as_bytes()));
             let record = ProducerRecord { partition, value, timestamp_ms: 1, ..ProducerRecord::default() };
-            producer.send(topic, &record).await.expect("it is taken");
+            producer.send(topic, &record).await.expect("the record should be buffered");
         }
     }
-    producer.flush().await.expect("all are written");
+    producer.flush().await.expect("the flush should succeed");
 }
 
 /// Waits for `total` results and returns the counts emitted for each word, in order.
@@ -104,19 +106,24 @@ async fn wait_for_counts(client: &Client, topic: &str, total: usize) -> BTreeMap
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
     for partition in 0..PARTITIONS {
-        consumer.assign(topic, partition, Start::Earliest).await.expect("it is there");
+        consumer.assign(topic, partition, Start::Earliest).await.expect("the partition should exist");
     }
     let mut counts = BTreeMap::<String, Vec<i64>>::new();
     while counts.values().map(Vec::len).sum::<usize>() < total {
-        let polled = tokio::time::timeout(TIMEOUT, consumer.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, consumer.poll())
+            .await
+            .expect("the poll should not time out")
+            .expect("the poll should succeed");
         for records in polled {
             let take = &mut |record: &record::RecordView<'_>| {
-                let word = String::from_utf8(record.key.expect("a word").to_vec()).expect("text");
-                let count = i64::from_be_bytes(record.value.expect("a count").try_into().expect("8 bytes"));
+                let word = String::from_utf8(record.key.expect("the record should have a key").to_vec()).expect("text");
+                let count = i64::from_be_bytes(
+                    record.value.expect("the record should have a count").try_into().expect("8 bytes"),
+                );
                 counts.entry(word).or_default().push(count);
                 ControlFlow::Continue(())
             };
-            records.for_each(take).expect("whole records");
+            records.for_each(take).expect("the records should decode");
         }
     }
     counts
@@ -137,8 +144,11 @@ async fn crash_and_lose_state(group_protocol: GroupProtocol) {
     let (first, second) = (TempDir::new("streams-state"), TempDir::new("streams-state"));
     write(&client, 100).await;
     for panic_at in [170, 60] {
-        let app = App::new("words", count_words(panic_at), options(&cluster, &first)).expect("a topology");
-        let died = tokio::time::timeout(TIMEOUT, app.run_until(std::future::pending())).await.expect("in time");
+        let app =
+            App::new("words", count_words(panic_at), options(&cluster, &first)).expect("the topology should be valid");
+        let died = tokio::time::timeout(TIMEOUT, app.run_until(std::future::pending()))
+            .await
+            .expect("the poll should not time out");
         assert!(matches!(&died, Err(Error::State(reason)) if reason.contains("panicked")), "{died:?}");
     }
     // The second state directory simulates a machine with no local state.
@@ -146,10 +156,11 @@ async fn crash_and_lose_state(group_protocol: GroupProtocol) {
         if times > 100 {
             write(&client, 50).await;
         }
-        let app = App::new("words", count_words(usize::MAX), options(&cluster, dir)).expect("a topology");
+        let app =
+            App::new("words", count_words(usize::MAX), options(&cluster, dir)).expect("the topology should be valid");
         let mut reported = BTreeMap::new();
         let all = async { reported = wait_for_counts(&client, "counts-of-words", WORDS.len() * times).await };
-        app.run_until(all).await.expect("a clean stop");
+        app.run_until(all).await.expect("the application should stop cleanly");
         assert_eq!(reported, expected_counts(times as i64));
     }
 }
@@ -166,14 +177,15 @@ async fn run_single_instance(group_protocol: GroupProtocol) {
     let dir = TempDir::new("streams-state");
     for times in [10, 20] {
         write(&client, 10).await;
-        let app = App::new("words", count_words(usize::MAX), options(&cluster, &dir)).expect("a topology");
+        let app =
+            App::new("words", count_words(usize::MAX), options(&cluster, &dir)).expect("the topology should be valid");
         let mut reported = BTreeMap::new();
         let all = async { reported = wait_for_counts(&client, "counts-of-words", WORDS.len() * times).await };
-        app.run_until(all).await.expect("a clean stop");
+        app.run_until(all).await.expect("the application should stop cleanly");
         assert_eq!(reported, expected_counts(times as i64));
     }
     // The application has left the group, which never assigned it tasks.
-    let group = Admin::new(client).describe_group("words", false).await.expect("it waits for members");
+    let group = Admin::new(client).describe_group("words", false).await.expect("the group should exist");
     assert_eq!(group.members, []);
 }
 
@@ -186,29 +198,30 @@ async fn join_second_instance(group_protocol: GroupProtocol) {
     let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..options(cluster, dir) };
     let (cluster, client) = setup_with_delay("streams-joined", "counts-of-words", "2000").await;
     let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
-    let start = |dir| App::new("words", count_words(usize::MAX), options(&cluster, dir)).expect("a topology");
+    let start =
+        |dir| App::new("words", count_words(usize::MAX), options(&cluster, dir)).expect("the topology should be valid");
     let (first, second) = (start(&dirs[0]), start(&dirs[1]));
     let (stop, stops) = tokio::sync::oneshot::channel::<()>();
-    let second_ends = async { stops.await.expect("the story goes on") };
+    let second_ends = async { stops.await.expect("the test should send the stop signal") };
     let (started_tx, started_rx) = tokio::sync::oneshot::channel::<()>();
     let story = async {
         write(&client, 10).await;
         wait_for_counts(&client, "counts-of-words", WORDS.len() * 10).await;
-        started_tx.send(()).expect("the other one waits");
+        started_tx.send(()).expect("the second instance should be waiting to start");
         let mut reported = BTreeMap::new();
         for times in 2..=20 {
             write(&client, 10).await;
             reported = wait_for_counts(&client, "counts-of-words", WORDS.len() * times * 10).await;
         }
         assert_eq!(reported, expected_counts(200));
-        stop.send(()).expect("it runs");
+        stop.send(()).expect("the instance should be running");
     };
     let other = async {
-        started_rx.await.expect("the first one works");
+        started_rx.await.expect("the first instance should have started");
         second.run_until(second_ends).await
     };
     let (first, second) = tokio::join!(first.run_until(story), other);
-    first.and(second).expect("clean stops");
+    first.and(second).expect("both instances should stop cleanly");
 }
 
 #[tokio::test]
@@ -218,10 +231,10 @@ async fn word_count_example_from_the_guide() {
     write(&client, 1).await;
     let options =
         StreamsOptions { state_dir: dir.to_path_buf(), ..StreamsOptions::with_bootstrap(&cluster.bootstrap()) };
-    let app = App::new("word-count", word_count::word_count, options).expect("a topology");
+    let app = App::new("word-count", word_count::word_count, options).expect("the topology should be valid");
     let mut reported = BTreeMap::new();
     let all = async { reported = wait_for_counts(&client, "words", WORDS.len()).await };
-    app.run_until(all).await.expect("a clean stop");
+    app.run_until(all).await.expect("the application should stop cleanly");
     assert_eq!(reported, expected_counts(1));
 }
 
@@ -236,43 +249,48 @@ fn has_counted(handle: &Handle, times: i64) -> bool {
 async fn application_supports_queries_pausing_and_skipping_bad_records() {
     let (cluster, client) = setup("streams-asked", "words").await;
     let dir = TempDir::new("streams-state");
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     let no_text =
         ProducerRecord { partition: Some(1), value: Some(&[0xff]), timestamp_ms: 1, ..ProducerRecord::default() };
-    producer.send("lines", &no_text).await.expect("it is taken");
-    producer.flush().await.expect("it is written");
+    producer.send("lines", &no_text).await.expect("the record should be buffered");
+    producer.flush().await.expect("the flush should succeed");
     let options =
         StreamsOptions { state_dir: dir.to_path_buf(), ..StreamsOptions::with_bootstrap(&cluster.bootstrap()) };
-    let app = App::new("word-count", word_count::word_count, options).expect("a topology");
+    let app = App::new("word-count", word_count::word_count, options).expect("the topology should be valid");
     let handle = app.handle();
     let query = async {
         write(&client, 1).await;
         wait_until("each word is counted", async || has_counted(&handle, 1)).await;
         handle.pause();
         write(&client, 2).await;
-        assert!(has_counted(&handle, 1), "it reads on while it is paused");
+        assert!(has_counted(&handle, 1), "the application kept processing while paused");
         handle.resume();
-        wait_until("it goes on", async || has_counted(&handle, 3)).await;
+        wait_until("processing resumes", async || has_counted(&handle, 3)).await;
         assert_eq!(handle.metrics().tasks, 2 * PARTITIONS as usize);
-        let unknown = handle.get::<String, i64>("sums", &"be".to_owned()).expect_err("there is none");
+        let unknown = handle.get::<String, i64>("sums", &"be".to_owned()).expect_err("the store should not exist");
         assert!(unknown.to_string().contains("no key-value store named sums"), "{unknown}");
     };
-    app.run_until(query).await.expect("a clean stop");
+    app.run_until(query).await.expect("the application should stop cleanly");
     let metrics = handle.metrics();
     assert_eq!((metrics.tasks, metrics.decode_errors), (0, 1));
     // Each word is processed once as a line and again after repartitioning.
     assert!(metrics.processed > 2 * 3 * WORDS.len() as u64 && metrics.commits >= 2, "{metrics:?}");
     let mut dead = Consumer::new(client, ConsumerOptions::default());
-    dead.assign("word-count-dead", 0, Start::Earliest).await.expect("it was made");
+    dead.assign("word-count-dead", 0, Start::Earliest).await.expect("the dead-letter topic should exist");
     let mut seen = Vec::new();
     while seen.is_empty() {
-        for records in tokio::time::timeout(TIMEOUT, dead.poll()).await.expect("in time").expect("it can be read") {
+        for records in tokio::time::timeout(TIMEOUT, dead.poll())
+            .await
+            .expect("the poll should not time out")
+            .expect("the poll should succeed")
+        {
             let take = &mut |record: &record::RecordView<'_>| {
                 let headers = record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec)));
                 seen.push((record.value.map(<[u8]>::to_vec), headers.collect::<BTreeMap<_, _>>()));
                 ControlFlow::Continue(())
             };
-            records.for_each(take).expect("whole records");
+            records.for_each(take).expect("the records should decode");
         }
     }
     assert_eq!((seen.len(), &seen[0].0), (1, &Some(vec![0xff])));
@@ -286,7 +304,7 @@ async fn standby_instance_takes_over_tasks() {
     let apps = dirs.each_ref().map(|dir| {
         let session_timeout = Duration::from_secs(6);
         let options = StreamsOptions { standby_replicas: 1, session_timeout, ..options(&cluster, dir) };
-        App::new("words", count_words(usize::MAX), options).expect("a topology")
+        App::new("words", count_words(usize::MAX), options).expect("the topology should be valid")
     });
     let [first, second] = apps.each_ref().map(App::handle);
     let [one, other] = apps;
@@ -294,16 +312,16 @@ async fn standby_instance_takes_over_tasks() {
     let story = async {
         write(&client, 10).await;
         let all = (WORDS.len() * 10) as u64;
-        wait_until("all changes are copied", async || first.restored_records() + second.restored_records() >= all)
+        wait_until("all changes are replicated", async || first.restored_records() + second.restored_records() >= all)
             .await;
-        stop_first.send(()).expect("it runs");
-        wait_until("the other one has all tasks", async || has_counted(&second, 10)).await;
+        stop_first.send(()).expect("the instance should be running");
+        wait_until("the second instance has all tasks", async || has_counted(&second, 10)).await;
         write(&client, 10).await;
-        wait_until("it goes on", async || has_counted(&second, 20)).await;
+        wait_until("processing resumes", async || has_counted(&second, 20)).await;
     };
-    let first_ends = async { first_stops.await.expect("the story goes on") };
+    let first_ends = async { first_stops.await.expect("the test should send the stop signal") };
     let (one, other) = tokio::join!(one.run_until(first_ends), other.run_until(story));
-    one.and(other).expect("clean stops");
+    one.and(other).expect("both instances should stop cleanly");
     assert_eq!(wait_for_counts(&client, "counts-of-words", WORDS.len() * 20).await, expected_counts(20));
 }
 
@@ -318,25 +336,29 @@ fn look_up_lengths(builder: &StreamsBuilder) {
 async fn global_table_is_restored_once_across_threads_and_restarts() {
     let (cluster, client) = setup("streams-global", "words").await;
     create_topic(&client, "lengths").await;
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for word in WORDS {
         let (key, value) = (Some(word.as_bytes()), (word.len() as i64).to_be_bytes());
         let record = ProducerRecord { key, value: Some(&value), timestamp_ms: 1, ..ProducerRecord::default() };
-        producer.send("lengths", &record).await.expect("it is taken");
+        producer.send("lengths", &record).await.expect("the record should be buffered");
     }
-    producer.flush().await.expect("all are written");
+    producer.flush().await.expect("the flush should succeed");
     let dir = TempDir::new("streams-state");
     for (times, read) in [(1, WORDS.len() as u64), (2, 0)] {
         write(&client, 1).await;
         let options = StreamsOptions { threads: 2, memory_bytes_max: 1024 * 1024, ..options(&cluster, &dir) };
-        let app = App::new("lengths", look_up_lengths, options).expect("a topology");
+        let app = App::new("lengths", look_up_lengths, options).expect("the topology should be valid");
         let handle = app.handle();
         let story = async {
             assert_eq!(wait_for_counts(&client, "words", WORDS.len() * times).await["question"], vec![8; times]);
-            assert_eq!(handle.get::<String, i64>("rows", &"not".to_owned()).expect("it is here"), Some(3));
+            assert_eq!(
+                handle.get::<String, i64>("rows", &"not".to_owned()).expect("the store should be local"),
+                Some(3)
+            );
             assert_eq!(handle.restored_records(), read);
         };
-        app.run_until(story).await.expect("a clean stop");
+        app.run_until(story).await.expect("the application should stop cleanly");
     }
 }
 
@@ -347,7 +369,9 @@ async fn panic_in_one_thread_stops_the_application() {
     let dir = TempDir::new("streams-state");
     write(&client, 1).await;
     let app = App::new("words", count_words(0), StreamsOptions { threads: 2, ..options(&cluster, &dir) });
-    let died = tokio::time::timeout(TIMEOUT, app.expect("a topology").run_until(std::future::pending())).await;
+    let died =
+        tokio::time::timeout(TIMEOUT, app.expect("the topology should be valid").run_until(std::future::pending()))
+            .await;
     assert!(matches!(&died, Ok(Err(Error::State(reason))) if reason.contains("panicked")), "{died:?}");
 }
 
@@ -363,11 +387,14 @@ async fn run_two_instances(cluster: &Cluster, client: &Client, first: GroupProto
     let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
     let start = |group_protocol, dir| {
         let options = StreamsOptions { group_protocol, ..options(cluster, dir) };
-        App::new("words", count_words(usize::MAX), options).expect("a topology")
+        App::new("words", count_words(usize::MAX), options).expect("the topology should be valid")
     };
     let work = async |members: usize| {
         write(client, 5).await;
-        wait_until("the tasks are shared", async || has_assigned_members(client, kind, members).await).await;
+        wait_until("the tasks are distributed across the instances", async || {
+            has_assigned_members(client, kind, members).await
+        })
+        .await;
         write(client, 5).await;
         let times = before + 10 * members;
         assert_eq!(
@@ -377,9 +404,9 @@ async fn run_two_instances(cluster: &Cluster, client: &Client, first: GroupProto
     };
     let story = async {
         work(1).await;
-        start(GroupProtocol::Auto, &dirs[1]).run_until(work(2)).await.expect("a clean stop");
+        start(GroupProtocol::Auto, &dirs[1]).run_until(work(2)).await.expect("the application should stop cleanly");
     };
-    start(first, &dirs[0]).run_until(story).await.expect("a clean stop");
+    start(first, &dirs[0]).run_until(story).await.expect("the application should stop cleanly");
 }
 
 #[tokio::test]
@@ -396,12 +423,15 @@ async fn auto_protocol_falls_back_to_classic_without_streams_groups() {
     let dir = TempDir::new("streams-state");
     let start = |group_protocol| {
         let options = StreamsOptions { group_protocol, ..options(&cluster, &dir) };
-        App::new("words", count_words(usize::MAX), options).expect("a topology")
+        App::new("words", count_words(usize::MAX), options).expect("the topology should be valid")
     };
-    let error = start(GroupProtocol::Streams).run_until(std::future::pending()).await.expect_err("there are none");
-    assert!(error.to_string().contains("leave group.protocol out"), "{error}");
-    let works = wait_until("it has tasks", async || has_assigned_members(&client, "classic", 1).await);
-    start(GroupProtocol::Auto).run_until(works).await.expect("a clean stop");
+    let error = start(GroupProtocol::Streams)
+        .run_until(std::future::pending())
+        .await
+        .expect_err("streams groups should be unavailable");
+    assert!(error.to_string().contains("unset group.protocol"), "{error}");
+    let works = wait_until("the application has tasks", async || has_assigned_members(&client, "classic", 1).await);
+    start(GroupProtocol::Auto).run_until(works).await.expect("the application should stop cleanly");
 }
 
 #[tokio::test]
@@ -410,13 +440,14 @@ async fn crashed_application_restarts_with_a_different_topology() {
     let dir = TempDir::new("streams-state");
     let options = StreamsOptions { group_protocol: GroupProtocol::Streams, ..options(&cluster, &dir) };
     write(&client, 1).await;
-    let dies =
-        |builder: &StreamsBuilder| builder.stream::<String, String>("lines").for_each(|_, _| panic!("as planned"));
-    let app = App::new("words", dies, options.clone()).expect("a topology");
-    app.run_until(std::future::pending()).await.expect_err("it dies");
-    let app = App::new("words", word_count::word_count, options).expect("a topology");
+    let dies = |builder: &StreamsBuilder| {
+        builder.stream::<String, String>("lines").for_each(|_, _| panic!("intentional panic"))
+    };
+    let app = App::new("words", dies, options.clone()).expect("the topology should be valid");
+    app.run_until(std::future::pending()).await.expect_err("the application should fail");
+    let app = App::new("words", word_count::word_count, options).expect("the topology should be valid");
     let all = async { assert_eq!(wait_for_counts(&client, "words", WORDS.len()).await, expected_counts(1)) };
-    app.run_until(all).await.expect("a clean stop");
+    app.run_until(all).await.expect("the application should stop cleanly");
 }
 
 #[tokio::test]
@@ -441,10 +472,14 @@ async fn pattern_subscription_follows_created_and_deleted_topics() {
         write(&client, 1).await;
         add("page-1", 0).await;
         add("page-2", 4).await;
-        Admin::new(client.clone()).delete_topic("page-1").await.expect("it is deleted");
+        Admin::new(client.clone()).delete_topic("page-1").await.expect("the topic should be deleted");
         add("page-3", 8).await;
     };
-    App::new("words", define, options).expect("a topology").run_until(story).await.expect("a clean stop");
+    App::new("words", define, options)
+        .expect("the topology should be valid")
+        .run_until(story)
+        .await
+        .expect("the application should stop cleanly");
 }
 
 /// All records have the same timestamp. With word length as event time, each "question" closes the window of the short
@@ -462,9 +497,9 @@ async fn windows_use_the_timestamp_extractor() {
     write(&client, 2).await;
     let expected = BTreeMap::from([("0".to_owned(), vec![1, 2, 3, 4]), ("5".to_owned(), vec![1, 2])]);
     let all = async { assert_eq!(wait_for_counts(&client, "words", 6).await, expected) };
-    let app = App::new("words", define, options(&cluster, &dir)).expect("a topology");
+    let app = App::new("words", define, options(&cluster, &dir)).expect("the topology should be valid");
     let handle = app.handle();
-    app.run_until(all).await.expect("a clean stop");
+    app.run_until(all).await.expect("the application should stop cleanly");
     assert_eq!(handle.metrics().dropped, 4);
 }
 
@@ -483,8 +518,8 @@ async fn tables_join_on_a_foreign_key() {
     write(&client, 1).await;
     let expected: BTreeMap<String, Vec<i64>> = WORDS.iter().map(|word| ((*word).to_owned(), vec![2])).collect();
     let all = async { assert_eq!(wait_for_counts(&client, "sums", WORDS.len()).await, expected) };
-    let app = App::new("words", define, options(&cluster, &dir)).expect("a topology");
-    app.run_until(all).await.expect("a clean stop");
+    let app = App::new("words", define, options(&cluster, &dir)).expect("the topology should be valid");
+    app.run_until(all).await.expect("the application should stop cleanly");
 }
 
 #[tokio::test]
@@ -492,8 +527,8 @@ async fn store_can_be_queried_from_any_instance() {
     let (cluster, client) = setup("streams-questions", "counts-of-words").await;
     let dir = TempDir::new("streams-state");
     let options = StreamsOptions { serve_remote_queries: true, ..options(&cluster, &dir) };
-    let [first, second] =
-        [(); 2].map(|()| App::new("words", count_words(usize::MAX), options.clone()).expect("a topology"));
+    let [first, second] = [(); 2]
+        .map(|()| App::new("words", count_words(usize::MAX), options.clone()).expect("the topology should be valid"));
     let handles = [first.handle(), second.handle()];
     let (stop, stops) = tokio::sync::oneshot::channel::<()>();
     let story = async {
@@ -502,20 +537,23 @@ async fn store_can_be_queried_from_any_instance() {
         let has_some = |handle: &Handle| WORDS.iter().any(|word| is_local(handle, word));
         wait_until("each instance has some of the words", async || handles.iter().all(has_some)).await;
         for handle in &handles {
-            let query =
-                async |word: &str| handle.query::<String, i64>("counts", &word.to_owned()).await.expect("an answer");
+            let query = async |word: &str| {
+                handle.query::<String, i64>("counts", &word.to_owned()).await.expect("the query should succeed")
+            };
             for word in WORDS {
-                wait_until("its count is told", async || query(word).await == Some(3)).await;
+                wait_until("the query returns the word's count", async || query(word).await == Some(3)).await;
             }
             for word in ["that", "is", "the"] {
                 assert_eq!(query(word).await, None);
             }
         }
-        stop.send(()).expect("it runs");
+        stop.send(()).expect("the instance should be running");
     };
-    let (first, second) =
-        tokio::join!(first.run_until(story), second.run_until(async { stops.await.expect("an end") }));
-    first.and(second).expect("clean stops");
+    let (first, second) = tokio::join!(
+        first.run_until(story),
+        second.run_until(async { stops.await.expect("the test should send the stop signal") })
+    );
+    first.and(second).expect("both instances should stop cleanly");
 }
 
 /// Two records fail after being forwarded to the aggregation: one in an operator, and one because its result is too
@@ -529,13 +567,14 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
         let letters = lines.group_by_key().aggregate(|| 0_i64, |_, word, sum| sum + word.len() as i64, "letters");
         letters.to_stream().to("counts-of-words");
         let copy = |_: Option<&String>, word: &String| match word.as_str() {
-            "panic" => panic!("as planned"),
+            "panic" => panic!("intentional panic"),
             "large" => word.repeat(400_000),
             _ => word.clone(),
         };
         lines.map_values(copy).to("copies");
     };
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for word in ["to", "be", "panic", "or", "not", "large", "to", "be"] {
         let record = ProducerRecord {
             partition: Some(0),
@@ -543,27 +582,31 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
             timestamp_ms: 1,
             ..ProducerRecord::default()
         };
-        producer.send("lines", &record).await.expect("it is taken");
+        producer.send("lines", &record).await.expect("the record should be buffered");
     }
-    producer.flush().await.expect("all are written");
+    producer.flush().await.expect("the flush should succeed");
     let dir = TempDir::new("streams-state");
     let options = StreamsOptions { failed: ErrorPolicy::DeadLetter(None), ..options(&cluster, &dir) };
-    let app = App::new("words", define, options).expect("a topology");
+    let app = App::new("words", define, options).expect("the topology should be valid");
     let mut reported = BTreeMap::new();
     app.run_until(async { reported = wait_for_counts(&client, "counts-of-words", 6).await })
         .await
-        .expect("a clean stop");
-    assert_eq!(reported["all"], [2, 4, 6, 9, 11, 13], "the letters of the other words");
+        .expect("the application should stop cleanly");
+    assert_eq!(reported["all"], [2, 4, 6, 9, 11, 13], "only the lengths of the other words should be summed");
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let (mut dead, mut letters) = (Consumer::new(client, options), Vec::new());
-    dead.assign("words-dead", 0, Start::Earliest).await.expect("it was made");
+    dead.assign("words-dead", 0, Start::Earliest).await.expect("the dead-letter topic should exist");
     while letters.len() < 2 {
-        for records in tokio::time::timeout(TIMEOUT, dead.poll()).await.expect("in time").expect("it can be read") {
+        for records in tokio::time::timeout(TIMEOUT, dead.poll())
+            .await
+            .expect("the poll should not time out")
+            .expect("the poll should succeed")
+        {
             let take = &mut |record: &record::RecordView<'_>| {
                 letters.push(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned());
                 ControlFlow::Continue(())
             };
-            records.for_each(take).expect("whole records");
+            records.for_each(take).expect("the records should decode");
         }
     }
     assert_eq!(letters, ["panic", "large"]);
@@ -576,32 +619,35 @@ async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
     let (cluster, client) = setup("streams-purge", "counts-of-words").await;
     let state = TempDir::new("streams-state");
     let options = StreamsOptions { purge_interval: Duration::ZERO, ..options(&cluster, &state) };
-    let app = || App::new("words", count_words(usize::MAX), options.clone()).expect("a topology");
+    let app = || App::new("words", count_words(usize::MAX), options.clone()).expect("the topology should be valid");
     write(&client, 1).await;
     let abort_and_purge = async {
         wait_for_counts(&client, "counts-of-words", WORDS.len()).await;
-        let topics = client.refresh_all().await.expect("the topics are listed");
-        let topic = topics.topics.keys().find(|name| name.ends_with("-repartition")).expect("a repartition topic");
+        let topics = client.refresh_all().await.expect("the topics should be listed");
+        let topic =
+            topics.topics.keys().find(|name| name.ends_with("-repartition")).expect("a repartition topic should exist");
         let producer = super::transactions::producer(&client).await;
         // Each round wakes the application, which then purges.
         for _ in 0..20 {
-            producer.begin_transaction().expect("nothing is open");
+            producer.begin_transaction().expect("no transaction should be open");
             for partition in 0..PARTITIONS {
                 let record =
                     ProducerRecord { partition: Some(partition), key: Some(b"to"), ..ProducerRecord::default() };
-                producer.send(topic, &record).await.expect("it is buffered");
+                producer.send(topic, &record).await.expect("the record should be buffered");
             }
-            producer.flush().await.expect("it is appended");
-            producer.abort().await.expect("it is aborted");
+            producer.flush().await.expect("the flush should succeed");
+            producer.abort().await.expect("the transaction should abort");
         }
-        let start = async || client.offset_range(topic, 0, Isolation::ReadCommitted).await.expect("the offsets").0;
+        let start = async || {
+            client.offset_range(topic, 0, Isolation::ReadCommitted).await.expect("the offsets should be listed").0
+        };
         wait_until("the topic is purged", async || start().await > 0).await;
     };
-    app().run_until(abort_and_purge).await.expect("a clean stop");
+    app().run_until(abort_and_purge).await.expect("the application should stop cleanly");
     write(&client, 1).await;
     let mut counted = BTreeMap::new();
     let count = async { counted = wait_for_counts(&client, "counts-of-words", 2 * WORDS.len()).await };
-    app().run_until(count).await.expect("it resumes at its committed offsets");
+    app().run_until(count).await.expect("the application should resume from its committed offsets");
     assert_eq!(counted, expected_counts(2));
 }
 
@@ -615,11 +661,12 @@ async fn internal_topics_inherit_the_replication_factor_of_the_source() {
     }
     write(&client, 1).await;
     let state = TempDir::new("streams-state");
-    let app = App::new("words", count_words(usize::MAX), options(&cluster, &state)).expect("a topology");
+    let app =
+        App::new("words", count_words(usize::MAX), options(&cluster, &state)).expect("the topology should be valid");
     app.run_until(async { drop(wait_for_counts(&client, "counts-of-words", WORDS.len()).await) })
         .await
-        .expect("a clean stop");
-    let topics = client.refresh_all().await.expect("the topics are listed");
+        .expect("the application should stop cleanly");
+    let topics = client.refresh_all().await.expect("the topics should be listed");
     let internal = topics.topics.values().filter(|topic| topic.name.starts_with("words-"));
     assert_eq!(internal.map(|topic| topic.partitions[0].replicas.len()).collect::<Vec<_>>(), [3, 3]);
 }

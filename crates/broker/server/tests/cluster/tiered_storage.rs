@@ -53,12 +53,13 @@ async fn create_tiered_topic(client: &Client, assignments: BTreeMap<i32, Vec<i32
     ];
     let configs = configs.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let topic = NewTopic { name: "t".to_owned(), assignments, configs: configs.collect(), ..NewTopic::default() };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
 }
 
 /// Produces numbers padded to 1 KB. Each timestamp is `FIRST_TIMESTAMP_MS` plus the number.
 async fn produce_range(client: &Client, values: std::ops::Range<u32>) {
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let producer =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for value in values {
         let text = format!("{value:0>VALUE$}");
         let timestamp_ms = FIRST_TIMESTAMP_MS + i64::from(value);
@@ -68,14 +69,17 @@ async fn produce_range(client: &Client, values: std::ops::Range<u32>) {
             timestamp_ms,
             ..ProducerRecord::default()
         };
-        producer.send("t", &record).await.expect("it is taken");
+        producer.send("t", &record).await.expect("the record should be buffered");
     }
-    tokio::time::timeout(TIMEOUT, producer.flush()).await.expect("in time").expect("all are confirmed");
+    tokio::time::timeout(TIMEOUT, producer.flush())
+        .await
+        .expect("the flush should not time out")
+        .expect("all records should be acknowledged");
 }
 
 async fn offset(client: &Client, timestamp: i64) -> i64 {
     let found = client.list_offset("t", 0, timestamp, Isolation::ReadUncommitted).await;
-    found.expect("the offset is found").0
+    found.expect("ListOffsets should succeed").0
 }
 
 /// Lists all objects under a directory.
@@ -92,7 +96,7 @@ async fn i16_locally_deleted_records_are_read_from_tiered_storage() {
     let first = client(&cluster).await;
     create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&first, 0..6_000).await;
-    wait_until("old segments leave the disk", async || offset(&first, EARLIEST_LOCAL).await > 4_000).await;
+    wait_until("old segments are deleted locally", async || offset(&first, EARLIEST_LOCAL).await > 4_000).await;
     assert!(cluster.log_bytes(1, "t-0") < 3 << 20);
     assert_eq!(offset(&first, EARLIEST_TIMESTAMP).await, 0);
     assert!(offset(&first, LATEST_TIERED).await >= offset(&first, EARLIEST_LOCAL).await - 1);
@@ -104,7 +108,7 @@ async fn i16_locally_deleted_records_are_read_from_tiered_storage() {
     }
     // In this case Kafka 4.4 reports an offset that it cannot serve: the middle of a remote-only segment.
     let low_watermark = Admin::new(first.clone()).delete_records("t", 0, 1_500).await;
-    assert_eq!(low_watermark.expect("they are deleted"), 1_500);
+    assert_eq!(low_watermark.expect("the records should be deleted"), 1_500);
     // Right after a restart, the node has not loaded any remote log metadata.
     cluster.kill(1).await;
     cluster.start_node(1);
@@ -112,8 +116,8 @@ async fn i16_locally_deleted_records_are_read_from_tiered_storage() {
     let second = client(&cluster).await;
     assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 1_500);
     assert!(consume(&second, "t", 4_500).await == all[1_500..]);
-    Admin::new(second.clone()).delete_topic("t").await.expect("it is deleted");
-    wait_until("the store is empty", async || list_objects(&store).is_empty()).await;
+    Admin::new(second.clone()).delete_topic("t").await.expect("the topic should be deleted");
+    wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
 }
 
 #[tokio::test]
@@ -124,7 +128,7 @@ async fn a_topic_with_page_cache_durability_is_tiered() {
     let client = client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[("durability", "pagecache")]).await;
     produce_range(&client, 0..4_000).await;
-    wait_until("old segments leave the disk", async || offset(&client, EARLIEST_LOCAL).await > 2_000).await;
+    wait_until("old segments are deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 2_000).await;
     assert!(consume(&client, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
 }
 
@@ -137,7 +141,7 @@ async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
     let first = client(&cluster).await;
     create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&first, 0..4_000).await;
-    wait_until("old segments leave the disk", async || offset(&first, EARLIEST_LOCAL).await > 2_000).await;
+    wait_until("old segments are deleted locally", async || offset(&first, EARLIEST_LOCAL).await > 2_000).await;
     cluster.stop(1).await;
     (0..3).for_each(|partition| cluster.remove_partition_dir(1, &format!("__remote_log_metadata-{partition}")));
     cluster.start_node(1);
@@ -157,8 +161,8 @@ async fn r46_lost_log_resumes_after_its_remote_segments() {
     let first = client(&cluster).await;
     create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&first, 0..3_000).await;
-    wait_until("two segments are copied", async || offset(&first, LATEST_TIERED).await > 2_000).await;
-    let copied = u32::try_from(offset(&first, LATEST_TIERED).await).expect("a small offset") + 1;
+    wait_until("two segments are uploaded", async || offset(&first, LATEST_TIERED).await > 2_000).await;
+    let copied = u32::try_from(offset(&first, LATEST_TIERED).await).expect("the offset should fit in a u32") + 1;
     cluster.stop(1).await;
     cluster.remove_partition_dir(1, "t-0");
     cluster.start_node(1);
@@ -179,11 +183,11 @@ async fn new_replica_starts_after_the_tiered_offsets() {
     let first = client(&cluster).await;
     create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&first, 0..6_000).await;
-    wait_until("old segments leave the disk", async || offset(&first, EARLIEST_LOCAL).await > 4_000).await;
+    wait_until("old segments are deleted locally", async || offset(&first, EARLIEST_LOCAL).await > 4_000).await;
     let moved = Admin::new(first.clone()).reassign(&[("t".to_owned(), 0, Some(vec![1, 3]))]).await;
-    assert!(moved.expect("an answer").is_empty());
+    assert!(moved.expect("the controller should respond").is_empty());
     cluster.wait_in_sync("t", 2).await;
-    assert!(cluster.log_bytes(3, "t-0") < 3 << 20, "the store has the rest");
+    assert!(cluster.log_bytes(3, "t-0") < 3 << 20, "older records should be in remote storage only");
     produce_range(&first, 6_000..6_100).await;
     cluster.kill(1).await;
     let second = client(&cluster).await;
@@ -192,7 +196,7 @@ async fn new_replica_starts_after_the_tiered_offsets() {
     assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 0);
     // The new leader continues uploading.
     produce_range(&second, 6_100..9_000).await;
-    wait_until("the new leader copies", async || offset(&second, LATEST_TIERED).await > 7_000).await;
+    wait_until("the new leader uploads segments", async || offset(&second, LATEST_TIERED).await > 7_000).await;
 }
 
 /// The abort marker is two segments after the transaction's first records.
@@ -208,8 +212,8 @@ async fn read_committed_skips_aborted_records_in_tiered_storage() {
     produce_range(&client, 0..100).await;
     let transactional = Some(TransactionOptions { id: "t".to_owned(), timeout: TIMEOUT });
     let options = ProducerOptions { transactional, ..ProducerOptions::default() };
-    let producer = Producer::new(client.clone(), options).await.expect("a producer");
-    producer.begin_transaction().expect("a transaction begins");
+    let producer = Producer::new(client.clone(), options).await.expect("the producer should be created");
+    producer.begin_transaction().expect("the transaction should begin");
     for value in 900_000..902_500 {
         let text = format!("{value:0>VALUE$}");
         let record = ProducerRecord {
@@ -218,12 +222,12 @@ async fn read_committed_skips_aborted_records_in_tiered_storage() {
             timestamp_ms: FIRST_TIMESTAMP_MS,
             ..ProducerRecord::default()
         };
-        producer.send("t", &record).await.expect("it is taken");
+        producer.send("t", &record).await.expect("the record should be buffered");
     }
-    producer.flush().await.expect("all are written");
-    producer.abort().await.expect("it is aborted");
+    producer.flush().await.expect("the flush should succeed");
+    producer.abort().await.expect("the transaction should abort");
     produce_range(&client, 100..4_000).await;
-    wait_until("old segments leave the disk", async || offset(&client, EARLIEST_LOCAL).await > 4_000).await;
+    wait_until("old segments are deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 4_000).await;
     let committed = read(&client, Isolation::ReadCommitted, "t", 0, 4_000).await;
     assert!(committed == (0..4_000).collect::<Vec<u32>>());
     assert_eq!(read(&client, Isolation::ReadUncommitted, "t", 0, 6_500).await.len(), 6_500);
@@ -237,21 +241,21 @@ async fn retention_and_disabling_tiering_delete_all_remote_objects() {
     let client = client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..6_000).await;
-    wait_until("old segments leave the disk", async || offset(&client, EARLIEST_LOCAL).await > 4_000).await;
+    wait_until("old segments are deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 4_000).await;
     let set = async |changes: &[(&str, &str)]| {
         let changes = changes.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect();
         let topic = ConfigResource::Topic("t".to_owned());
-        Admin::new(client.clone()).alter_configs(&topic, &changes).await.expect("it is changed");
+        Admin::new(client.clone()).alter_configs(&topic, &changes).await.expect("the config should be changed");
     };
     // The limit covers local and remote data together, so some of both remains.
     set(&[("retention.bytes", "3500000")]).await;
-    wait_until("the log starts later", async || offset(&client, EARLIEST_TIMESTAMP).await >= 2_048).await;
+    wait_until("the log start offset has advanced", async || offset(&client, EARLIEST_TIMESTAMP).await >= 2_048).await;
     wait_until("three segments are left", async || list_objects(&store).len() <= 9).await;
-    let start = u32::try_from(offset(&client, EARLIEST_TIMESTAMP).await).expect("a small offset");
+    let start = u32::try_from(offset(&client, EARLIEST_TIMESTAMP).await).expect("the offset should fit in a u32");
     let left = consume(&client, "t", 6_000 - start as usize).await;
     assert!(left == (start..6_000).collect::<Vec<u32>>());
     set(&[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")]).await;
-    wait_until("the store is empty", async || list_objects(&store).is_empty()).await;
+    wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
     assert_eq!(offset(&client, EARLIEST_TIMESTAMP).await, offset(&client, EARLIEST_LOCAL).await);
 }
 
@@ -282,29 +286,29 @@ async fn undelete(nodes: i32) {
     cluster.wait_ready().await;
     let second = client(&cluster).await;
     produce_range(&second, 2_000..6_000).await;
-    wait_until("old segments leave the disk", async || offset(&second, EARLIEST_LOCAL).await > 4_000).await;
-    let copied = u32::try_from(offset(&second, LATEST_TIERED).await).expect("a small offset") + 1;
+    wait_until("old segments are deleted locally", async || offset(&second, EARLIEST_LOCAL).await > 4_000).await;
+    let copied = u32::try_from(offset(&second, LATEST_TIERED).await).expect("the offset should fit in a u32") + 1;
     let admin = Admin::new(second.clone());
-    let old = admin.describe_topic("t").await.expect("it is there").id;
+    let old = admin.describe_topic("t").await.expect("the topic should exist").id;
     let object_count = list_objects(&store).len();
-    admin.delete_topic("t").await.expect("it is deleted");
+    admin.delete_topic("t").await.expect("the topic should be deleted");
     create_tiered_topic(&second, replicas, &[("thalweg.remote.log.restore.source", &format!("{old}@9"))]).await;
     cluster.kill(1).await;
     cluster.start_node(1);
     cluster.wait_ready().await;
     let third = client(&cluster).await;
-    wait_until("the records are back", async || offset(&third, LATEST_TIERED).await >= i64::from(copied) - 1).await;
+    wait_until("the records are restored", async || offset(&third, LATEST_TIERED).await >= i64::from(copied) - 1).await;
     // The leader may have uploaded another segment before the deletion.
-    let copied = u32::try_from(offset(&third, LATEST_TIERED).await).expect("a small offset") + 1;
+    let copied = u32::try_from(offset(&third, LATEST_TIERED).await).expect("the offset should fit in a u32") + 1;
     produce_range(&third, copied..7_000).await;
     assert!(consume(&third, "t", 7_000).await == (0..7_000).collect::<Vec<u32>>());
     cluster.wait_in_sync("t", nodes.unsigned_abs() as usize).await;
-    assert!(list_objects(&store).len() >= object_count, "no object was needed twice, and none has gone");
+    assert!(list_objects(&store).len() >= object_count, "no remote object should have been deleted");
     let admin = Admin::new(third.clone());
     let at_once = BTreeMap::from([(DELETED_RETENTION_CONFIG.to_owned(), Some("0".to_owned()))]);
-    admin.alter_configs(&ConfigResource::Broker(None), &at_once).await.expect("it is changed");
-    admin.delete_topic("t").await.expect("it is deleted");
-    wait_until("the store is empty", async || list_objects(&store).is_empty()).await;
+    admin.alter_configs(&ConfigResource::Broker(None), &at_once).await.expect("the config should be changed");
+    admin.delete_topic("t").await.expect("the topic should be deleted");
+    wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
 }
 
 /// A disk that blocks the creation of one directory until the sender of `release` is dropped.
@@ -329,7 +333,7 @@ impl DiskWrapper for BlockingMkdirDisk {
 }
 
 /// A node serves a topic's first partitions before its published metadata includes the topic. A partition that looked
-/// up its origin there found none and started empty.
+/// up its restore source in that metadata found none and started empty.
 #[tokio::test]
 async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let store = TempDir::new("tiers-early");
@@ -347,33 +351,38 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let client = client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..2_000).await;
-    wait_until("a segment leaves the disk", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
+    wait_until("a segment is deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
     let admin = Admin::new(client.clone());
-    let origin = format!("{}@9", admin.describe_topic("t").await.expect("it is there").id);
-    admin.delete_topic("t").await.expect("it is deleted");
+    let origin = format!("{}@9", admin.describe_topic("t").await.expect("the topic should exist").id);
+    admin.delete_topic("t").await.expect("the topic should be deleted");
     // Partitions are opened in groups of 512, so the first is served while the last is blocked.
     let (replicas, origin) =
         ((0..=512).map(|index| (index, vec![1])).collect(), [("thalweg.remote.log.restore.source", &*origin)]);
-    assert!(!cluster.has_file(1, "t-0", "snapshot"), "the old folder has gone");
+    assert!(!cluster.has_file(1, "t-0", "snapshot"), "the old partition directory should be gone");
     let restore = async {
-        wait_until("the first partition has the state of its copies", async || cluster.has_file(1, "t-0", "snapshot"))
-            .await;
+        wait_until("the first partition has restored its producer snapshot", async || {
+            cluster.has_file(1, "t-0", "snapshot")
+        })
+        .await;
         drop(guard);
     };
     tokio::join!(create_tiered_topic(&client, replicas, &origin), restore);
-    let copied = u32::try_from(offset(&client, EARLIEST_LOCAL).await).expect("a small offset");
+    let copied = u32::try_from(offset(&client, EARLIEST_LOCAL).await).expect("the offset should fit in a u32");
     assert!(copied > 0);
     assert!(consume(&client, "t", copied as usize).await == (0..copied).collect::<Vec<u32>>());
 }
 
 /// Returns the number of record bytes that one Fetch at this offset returns.
 async fn fetched_bytes(client: &Client, offset: i64) -> usize {
-    let topic_id = client.refresh_topic("t", false).await.expect("the topic is there").id;
+    let topic_id = client.refresh_topic("t", false).await.expect("the topic should exist").id;
     let partition = FetchPartition { fetch_offset: offset, partition_max_bytes: 100_000, ..FetchPartition::default() };
     let topics = vec![FetchTopic { topic_id, partitions: vec![partition], ..FetchTopic::default() }];
-    let channel = client.any_channel().await.expect("the node answers");
-    let frame = client.send(&channel, &FetchRequest { topics, ..FetchRequest::default() }).await.expect("an answer");
-    let response = frame.decode().expect("a sound answer");
+    let channel = client.any_channel().await.expect("the connection should open");
+    let frame = client
+        .send(&channel, &FetchRequest { topics, ..FetchRequest::default() })
+        .await
+        .expect("the controller should respond");
+    let response = frame.decode().expect("the response should decode");
     let data = &response.responses[0].partitions[0];
     assert_eq!(data.error_code, 0);
     if let Records::Bytes(bytes) = &data.records { bytes.len() } else { 0 }
@@ -390,10 +399,14 @@ async fn remote_fetch_quota_does_not_throttle_local_reads() {
     let client = client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..3_000).await;
-    wait_until("a segment leaves the disk", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
-    wait_until("a read has used up the limit for a day", async || fetched_bytes(&client, 0).await == 0).await;
+    wait_until("a segment is deleted locally", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
+    wait_until("a read has used up a day of the remote fetch quota", async || fetched_bytes(&client, 0).await == 0)
+        .await;
     assert!(fetched_bytes(&client, 2_999).await > 0);
     let lifted = BTreeMap::from([(LIMIT.to_owned(), Some("1000000000".to_owned()))]);
-    Admin::new(client.clone()).alter_configs(&ConfigResource::Broker(None), &lifted).await.expect("it is altered");
+    Admin::new(client.clone())
+        .alter_configs(&ConfigResource::Broker(None), &lifted)
+        .await
+        .expect("the config should be changed");
     assert!(consume(&client, "t", 3_000).await == (0..3_000).collect::<Vec<u32>>());
 }

@@ -36,10 +36,16 @@ const SASL_CONFIGS: &[(&str, &str)] = &[
 ];
 
 async fn create(client: &Client, node: i32) -> CreateDelegationTokenResponse<'static> {
-    let channel = client.channel(PoolId::SHARED, node).await.expect("the node answers");
+    let channel = client.channel(PoolId::SHARED, node).await.expect("the connection should open");
     let request =
         CreateDelegationTokenRequest { owner_principal_name: None, ..CreateDelegationTokenRequest::default() };
-    client.send(&channel, &request).await.expect("it is answered").decode().expect("it can be read").into_owned()
+    client
+        .send(&channel, &request)
+        .await
+        .expect("the request should get a response")
+        .decode()
+        .expect("the response should decode")
+        .into_owned()
 }
 
 fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecurity> {
@@ -53,7 +59,7 @@ fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecur
             _ => return None,
         })
     };
-    ClientSecurity::read(&value).expect("the configs are in order").expect("it is protected")
+    ClientSecurity::read(&value).expect("the security configs should be valid").expect("TLS or SASL should be enabled")
 }
 
 /// S36: a token authenticates as its owner on every node until it expires, cannot create other tokens, and is useless
@@ -64,7 +70,7 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap();
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let alice = Client::connect(&bootstrap, alice).await.expect("she is known");
+    let alice = Client::connect(&bootstrap, alice).await.expect("alice should authenticate");
     // Two of the three nodes must forward the request with alice's principal.
     let mut tokens = Vec::new();
     for node in 1..=3 {
@@ -76,12 +82,12 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
     let mut client = None;
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
         let connect = async || Client::connect(&bootstrap, options(token_credentials(mechanism, id, secret))).await;
-        wait_until("the token is known", async || connect().await.is_ok()).await;
+        wait_until("the token is accepted", async || connect().await.is_ok()).await;
         client = connect().await.ok();
     }
-    let client = client.expect("the token is known");
+    let client = client.expect("the token is accepted");
     for node in 1..=3 {
-        wait_until("every node knows it", async || client.channel(PoolId::SHARED, node).await.is_ok()).await;
+        wait_until("every node accepts the token", async || client.channel(PoolId::SHARED, node).await.is_ok()).await;
         assert_eq!(create(&client, node).await.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
     }
     for (id, secret) in [(&**id, "guess"), ("unknown", &**secret), (&*tokens[1].0, &**secret)] {
@@ -92,18 +98,18 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
     let as_user = options(security("SASL_PLAINTEXT", "SCRAM-SHA-256", id, secret));
     assert!(Client::connect(&bootstrap, as_user).await.is_err());
 
-    let channel = alice.channel(PoolId::SHARED, 2).await.expect("the node answers");
+    let channel = alice.channel(PoolId::SHARED, 2).await.expect("the connection should open");
     let described = DescribeDelegationTokenRequest { owners: None, ..DescribeDelegationTokenRequest::default() };
     let seen = async || {
-        let frame = alice.send(&channel, &described).await.expect("it is answered");
-        frame.decode().expect("it can be read").tokens.len()
+        let frame = alice.send(&channel, &described).await.expect("the request should get a response");
+        frame.decode().expect("the response should decode").tokens.len()
     };
-    wait_until("the node shows all three", async || seen().await == 3).await;
+    wait_until("the node lists all three tokens", async || seen().await == 3).await;
     let at_once = ExpireDelegationTokenRequest { hmac: hmac.into(), expiry_time_period_ms: -1, ..Default::default() };
-    let frame = alice.send(&channel, &at_once).await.expect("it is answered");
-    assert_eq!(frame.decode().expect("it can be read").error_code, 0);
-    wait_until("the node shows the other two", async || seen().await == 2).await;
-    wait_until("nobody logs in with it any more", async || {
+    let frame = alice.send(&channel, &at_once).await.expect("the request should get a response");
+    assert_eq!(frame.decode().expect("the response should decode").error_code, 0);
+    wait_until("the node lists the two remaining tokens", async || seen().await == 2).await;
+    wait_until("the expired token is rejected", async || {
         Client::connect(&bootstrap, options(token_credentials("SCRAM-SHA-256", id, secret))).await.is_err()
     })
     .await;
@@ -115,15 +121,16 @@ async fn kafka_4_4_0_session_expires_with_its_token() {
     let cluster = Cluster::start_with("token-ends", 1, 1, SASL_CONFIGS);
     cluster.wait_ready().await;
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let alice = Client::connect(&cluster.bootstrap(), alice).await.expect("she is known");
-    let channel = alice.channel(PoolId::SHARED, 1).await.expect("the node answers");
+    let alice = Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate");
+    let channel = alice.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let short = CreateDelegationTokenRequest { max_lifetime_ms: 3_600_000, ..CreateDelegationTokenRequest::default() };
-    let frame = alice.send(&channel, &short).await.expect("it is answered");
-    let token = frame.decode().expect("it can be read").into_owned();
-    let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("it answers");
+    let frame = alice.send(&channel, &short).await.expect("the request should get a response");
+    let token = frame.decode().expect("the response should decode").into_owned();
+    let channel =
+        Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("the connection should open");
     let (user, password) = (token.token_id.to_string(), Secret::new(STANDARD.encode(&token.hmac)));
     let lifetime_ms = scram_login(&channel, &Credentials::Password { user, password, is_token: true }).await;
-    let lifetime_ms = lifetime_ms.expect("the token is good");
+    let lifetime_ms = lifetime_ms.expect("the token should be accepted");
     assert!((3_000_000..=3_600_000).contains(&lifetime_ms), "{lifetime_ms}");
 }
 
@@ -131,7 +138,7 @@ async fn kafka_4_4_0_session_expires_with_its_token() {
 type TokenAcls<'a> = &'a [(ResourceType, &'a str, &'a str)];
 
 async fn grant(admin: &Client, acls: TokenAcls<'_>) {
-    let channel = admin.channel(PoolId::SHARED, 1).await.expect("the node answers");
+    let channel = admin.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let all = DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: None,
@@ -143,12 +150,13 @@ async fn grant(admin: &Client, acls: TokenAcls<'_>) {
         ..DeleteAclsFilter::default()
     };
     let request = DeleteAclsRequest { filters: vec![all], ..DeleteAclsRequest::default() };
-    let frame = admin.send(&channel, &request).await.expect("it is answered");
-    assert_eq!(frame.decode().expect("it can be read").filter_results[0].error_code, 0);
+    let frame = admin.send(&channel, &request).await.expect("the request should get a response");
+    assert_eq!(frame.decode().expect("the response should decode").filter_results[0].error_code, 0);
     let creation = |(kind, name, operation): &(ResourceType, &str, &str)| {
         let denied = operation.strip_prefix('!');
         let required = denied.unwrap_or(operation);
-        let operation = Operation::ALL.iter().find(|one| one.name() == required).expect("an operation");
+        let operation =
+            Operation::ALL.iter().find(|one| one.name() == required).expect("the operation name should be valid");
         AclCreation {
             resource_type: kind.code(),
             resource_name: (*name).to_owned().into(),
@@ -161,26 +169,26 @@ async fn grant(admin: &Client, acls: TokenAcls<'_>) {
         }
     };
     let request = CreateAclsRequest { creations: acls.iter().map(creation).collect(), ..CreateAclsRequest::default() };
-    let frame = admin.send(&channel, &request).await.expect("it is answered");
-    assert!(frame.decode().expect("it can be read").results.iter().all(|result| result.error_code == 0));
+    let frame = admin.send(&channel, &request).await.expect("the request should get a response");
+    assert!(frame.decode().expect("the response should decode").results.iter().all(|result| result.error_code == 0));
 }
 
 async fn create_token_for(client: &Client, owner: &'static str) -> (ErrorCode, String, Vec<u8>) {
-    let channel = client.channel(PoolId::SHARED, 1).await.expect("the node answers");
+    let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let request = CreateDelegationTokenRequest {
         owner_principal_type: Some("User".into()),
         owner_principal_name: Some(owner.into()),
         ..CreateDelegationTokenRequest::default()
     };
-    let frame = client.send(&channel, &request).await.expect("it is answered");
-    let token = frame.decode().expect("it can be read");
-    let code = ErrorCode::from_code(token.error_code).expect("a known error");
+    let frame = client.send(&channel, &request).await.expect("the request should get a response");
+    let token = frame.decode().expect("the response should decode");
+    let code = ErrorCode::from_code(token.error_code).expect("the error code should be known");
     (code, token.token_id.to_string(), token.hmac.to_vec())
 }
 
 /// Returns the distinct owners of the tokens that a client can describe.
 async fn owners(client: &Client, owner_filter: Option<&'static str>) -> String {
-    let channel = client.channel(PoolId::SHARED, 1).await.expect("the node answers");
+    let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let owner = |name: &'static str| DescribeDelegationTokenOwner {
         principal_type: "User".into(),
         principal_name: name.into(),
@@ -188,8 +196,8 @@ async fn owners(client: &Client, owner_filter: Option<&'static str>) -> String {
     };
     let owners = owner_filter.map(|name| vec![owner(name)]);
     let request = DescribeDelegationTokenRequest { owners, ..DescribeDelegationTokenRequest::default() };
-    let frame = client.send(&channel, &request).await.expect("it is answered");
-    let response = frame.decode().expect("it can be read");
+    let frame = client.send(&channel, &request).await.expect("the request should get a response");
+    let response = frame.decode().expect("the response should decode");
     assert_eq!(response.error_code, 0);
     let owners: BTreeSet<String> = response.tokens.iter().map(|token| token.principal_name.to_string()).collect();
     owners.into_iter().collect::<Vec<_>>().join(",")
@@ -213,7 +221,7 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
     cluster.wait_ready().await;
     let connect = async |user: &str| {
         let security = security("SASL_PLAINTEXT", "PLAIN", user, &format!("{user}-secret"));
-        Client::connect(&cluster.bootstrap(), options(security)).await.expect("the user is known")
+        Client::connect(&cluster.bootstrap(), options(security)).await.expect("the user should authenticate")
     };
     let (admin, alice, bob) = (connect("node").await, connect("alice").await, connect("bob").await);
     for (acls, expected) in [
@@ -245,9 +253,9 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
     // Not even a super user can renew another user's token.
     let renew = RenewDelegationTokenRequest { hmac: hmac.into(), renew_period_ms: -1, ..Default::default() };
     for client in [&admin, &alice] {
-        let channel = client.channel(PoolId::SHARED, 1).await.expect("the node answers");
-        let frame = client.send(&channel, &renew).await.expect("it is answered");
-        let code = frame.decode().expect("it can be read").error_code;
+        let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
+        let frame = client.send(&channel, &renew).await.expect("the request should get a response");
+        let code = frame.decode().expect("the response should decode").error_code;
         assert_eq!(code, ErrorCode::DelegationTokenOwnerMismatch.code());
     }
 }
@@ -257,9 +265,13 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
 async fn the_size_of_a_token_is_limited() {
     let cluster = Cluster::start_with("token-size", 1, 1, SASL_CONFIGS);
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let admin = client::Admin::new(Client::connect(&cluster.bootstrap(), alice).await.expect("she logs in"));
+    let admin =
+        client::Admin::new(Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate"));
     let renewers = |count: usize| (0..count).map(|number| format!("renewer-{number}")).collect::<Vec<_>>();
-    admin.create_token(None, &renewers(20), None).await.expect("a token with some renewers");
-    let rejected = admin.create_token(None, &renewers(10_000), None).await.expect_err("too many renewers");
+    admin.create_token(None, &renewers(20), None).await.expect("a token with 20 renewers should be created");
+    let rejected = admin
+        .create_token(None, &renewers(10_000), None)
+        .await
+        .expect_err("a token with too many renewers should be rejected");
     assert_eq!(rejected.code(), Some(ErrorCode::PolicyViolation));
 }

@@ -16,29 +16,29 @@ const PARTITIONS: i32 = 3;
 pub(super) async fn producer(client: &Client) -> Producer {
     let transactional = TransactionOptions { id: "mover".to_owned(), timeout: Duration::from_secs(60) };
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
-    Producer::new(client.clone(), options).await.expect("a producer")
+    Producer::new(client.clone(), options).await.expect("the producer should be created")
 }
 
 /// Writes a value to every partition and commits the group's offset, in one transaction.
 pub(super) async fn write(producer: &Producer, value: u32, commits: bool) {
-    producer.begin_transaction().expect("nothing is open");
+    producer.begin_transaction().expect("no transaction should be open");
     let text = value.to_string();
     for partition in 0..PARTITIONS {
         let record =
             ProducerRecord { partition: Some(partition), value: Some(text.as_bytes()), ..ProducerRecord::default() };
-        producer.send("t", &record).await.expect("it is taken");
+        producer.send("t", &record).await.expect("the record should be buffered");
     }
     let committed = CommittedOffset { offset: i64::from(value) + 1, leader_epoch: -1, metadata: String::new() };
     let offsets = BTreeMap::from([(("t".to_owned(), 0), committed)]);
     producer
         .commit_offsets(&GroupMetadata::without_members("movers"), &offsets)
         .await
-        .expect("the group's coordinator takes it");
+        .expect("the group coordinator should accept the offsets");
     if commits {
-        producer.commit().await.expect("it is committed");
+        producer.commit().await.expect("the transaction should commit");
     } else {
-        producer.flush().await.expect("all is appended");
-        producer.abort().await.expect("it is aborted");
+        producer.flush().await.expect("the flush should succeed");
+        producer.abort().await.expect("the transaction should abort");
     }
 }
 
@@ -74,7 +74,7 @@ async fn i13_transactions_stay_atomic_when_any_node_dies() {
     let offsets = Admin::new(client.clone())
         .group_offsets("movers", Isolation::ReadCommitted)
         .await
-        .expect("the coordinator answers");
+        .expect("the group's offsets should be fetched");
     let last = expected.last().map(|value| i64::from(*value) + 1);
     assert_eq!(offsets.get(&("t".to_owned(), 0)).map(|committed| committed.offset), last);
 }
@@ -87,12 +87,12 @@ async fn new_producer_with_same_transactional_id_fences_the_old_one() {
     let client = client(&cluster).await;
     create_topic(&client, "t", PARTITIONS).await;
     let first = producer(&client).await;
-    first.begin_transaction().expect("nothing is open");
+    first.begin_transaction().expect("no transaction should be open");
     let record = ProducerRecord { partition: Some(0), value: Some(b"1"), ..ProducerRecord::default() };
-    first.send("t", &record).await.expect("it is taken");
-    first.flush().await.expect("it is appended");
+    first.send("t", &record).await.expect("the record should be buffered");
+    first.flush().await.expect("the flush should succeed");
     let second = producer(&client).await;
-    let error = first.commit().await.expect_err("its transaction was aborted");
+    let error = first.commit().await.expect_err("the fenced producer's commit should fail");
     assert!(matches!(error.code(), Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)), "{error}");
     write(&second, 2, true).await;
     assert_eq!(committed(&client, 0, 1).await, [2]);
@@ -127,7 +127,7 @@ async fn consume_and_produce(client: &Client, producer: &Producer, ends: TxnEndi
             .send("out", &ProducerRecord { partition, value: Some(value.as_bytes()), ..ProducerRecord::default() })
             .await?;
     }
-    let offset = from + i64::try_from(read.len()).expect("a few");
+    let offset = from + i64::try_from(read.len()).expect("the count should fit in an i64");
     let next = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
     producer.commit_offsets(&GroupMetadata::without_members("movers"), &BTreeMap::from([(tp, next)])).await?;
     match ends {
@@ -155,17 +155,18 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
     create_topic(&client, "in", 1).await;
     create_topic(&client, "out", 3).await;
     let count = KILL_COUNT * TXNS_BETWEEN_KILLS * 20;
-    let source = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let source =
+        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
     for value in (0..count).map(|value| value.to_string()) {
         let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
-        source.send("in", &record).await.expect("it is taken");
+        source.send("in", &record).await.expect("the record should be buffered");
     }
-    source.flush().await.expect("all is appended");
+    source.flush().await.expect("the flush should succeed");
     // Create both coordinators' topics while all nodes are up.
     Admin::new(client.clone())
         .group_offsets("movers", Isolation::ReadCommitted)
         .await
-        .expect("the coordinator answers");
+        .expect("the group's offsets should be fetched");
     let (mut mover, mut killed, mut step) = (producer(&client).await, None, 0);
     loop {
         if step % TXNS_BETWEEN_KILLS == 0 && step / TXNS_BETWEEN_KILLS < KILL_COUNT {
@@ -183,7 +184,10 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
             _ => TxnEnding::Commit,
         };
         step += 1;
-        match tokio::time::timeout(TIMEOUT, consume_and_produce(&client, &mover, ends)).await.expect("in time") {
+        match tokio::time::timeout(TIMEOUT, consume_and_produce(&client, &mover, ends))
+            .await
+            .expect("the transaction should not time out")
+        {
             Ok(true) if ends != TxnEnding::Crash => {}
             Ok(false) => break,
             // A new producer takes over the transactional ID, and with it any open transaction.
@@ -211,7 +215,7 @@ async fn topics_with_three_replicas_are_created_while_a_node_is_down() {
     cluster.stop(3).await;
     let client = client(&cluster).await;
     create_topic(&client, "t", 1).await;
-    Admin::new(client.clone()).create_partitions("t", PARTITIONS, false).await.expect("it grows");
+    Admin::new(client.clone()).create_partitions("t", PARTITIONS, false).await.expect("the partitions should be added");
     write(&producer(&client).await, 7, true).await;
     cluster.start_node(3);
     cluster.wait_ready().await;

@@ -6,7 +6,7 @@ use client::{Admin, QuorumDescription, QuorumReplica};
 use std::collections::BTreeMap;
 
 pub(crate) async fn quorum(admin: &Admin) -> QuorumDescription {
-    admin.describe_quorum().await.expect("the quorum has a leader")
+    admin.describe_quorum().await.expect("the quorum should have a leader")
 }
 
 pub(crate) fn ids(replicas: &[QuorumReplica]) -> Vec<i32> {
@@ -38,8 +38,9 @@ async fn controllers_join_a_single_voter_and_survive_its_removal() {
     assert_eq!((ids(&before.voters), ids(&before.observers)), (vec![1], vec![2, 3]));
     for controller in &before.observers {
         let endpoints = &before.controllers[&controller.node_id];
-        admin.add_controller(controller, endpoints).await.expect("it becomes a voter");
-        let again = admin.add_controller(controller, endpoints).await.expect_err("it is one");
+        admin.add_controller(controller, endpoints).await.expect("the controller should become a voter");
+        let again =
+            admin.add_controller(controller, endpoints).await.expect_err("adding an existing voter should fail");
         assert!(again.to_string().contains("DUPLICATE_VOTER"), "{again}");
     }
     assert_eq!(ids(&quorum(&admin).await.voters), [1, 2, 3]);
@@ -48,14 +49,22 @@ async fn controllers_join_a_single_voter_and_survive_its_removal() {
     cluster.start_node(1);
     cluster.wait_ready().await;
     create_topic(&client, "made-by-another", 1).await;
-    let removed =
-        quorum(&admin).await.voters.into_iter().find(|voter| voter.node_id == 1).expect("it is a voter still");
-    admin.remove_controller(&removed).await.expect("the others are a majority");
+    let removed = quorum(&admin)
+        .await
+        .voters
+        .into_iter()
+        .find(|voter| voter.node_id == 1)
+        .expect("node 1 should still be a voter");
+    admin.remove_controller(&removed).await.expect("the remaining voters should commit the removal");
     wait_for_voters(&admin, &[2, 3]).await;
     cluster.stop(1).await;
     produce(&producer, "t", 20..30).await;
     let last = quorum(&admin).await;
-    let other = last.voters.iter().find(|voter| voter.node_id != last.leader_id).expect("there are two");
+    let other = last
+        .voters
+        .iter()
+        .find(|voter| voter.node_id != last.leader_id)
+        .expect("a voter other than the leader should exist");
     cluster.kill(other.node_id).await;
     cluster.start_node(other.node_id);
     cluster.start_node(1);
@@ -71,9 +80,9 @@ async fn removed_leader_commits_its_removal_before_resigning() {
     let admin = Admin::new(client(&cluster).await);
     let before = quorum(&admin).await;
     let (leader, other) = (&before.voters[0], &before.observers[0]);
-    admin.add_controller(other, &before.controllers[&2]).await.expect("it becomes a voter");
-    admin.remove_controller(leader).await.expect("the other one commits it");
-    wait_until("node 2 leads alone", async || {
+    admin.add_controller(other, &before.controllers[&2]).await.expect("the controller should become a voter");
+    admin.remove_controller(leader).await.expect("the other voter should commit the removal");
+    wait_until("node 2 is the leader and only voter", async || {
         admin.describe_quorum().await.is_ok_and(|now| now.leader_id == 2 && ids(&now.voters) == [2])
     })
     .await;
@@ -85,19 +94,23 @@ async fn static_quorum_upgrades_to_dynamic() {
     let (mut cluster, client, producer) = setup(Cluster::start("dynamic", 3), 1).await;
     let admin = Admin::new(client.clone());
     let level = BTreeMap::from([("kraft.version".to_owned(), 1)]);
-    wait_until("all voters have told of themselves", async || {
+    wait_until("all voters have reported their details", async || {
         admin.update_features(&level, false, false).await.is_ok()
     })
     .await;
-    let features = admin.features().await.expect("a node answers");
+    let features = admin.features().await.expect("the features should be described");
     assert!(features.iter().any(|feature| feature.name == "kraft.version" && feature.finalized == Some(1)));
     let before = quorum(&admin).await;
-    let other = before.voters.iter().find(|voter| voter.node_id != before.leader_id).expect("there are three");
-    admin.remove_controller(other).await.expect("two are left");
+    let other = before
+        .voters
+        .iter()
+        .find(|voter| voter.node_id != before.leader_id)
+        .expect("a voter other than the leader should exist");
+    admin.remove_controller(other).await.expect("the voter should be removed");
     wait_for_voters(&admin, &ids(&before.voters).into_iter().filter(|id| *id != other.node_id).collect::<Vec<_>>())
         .await;
     let endpoints = &before.controllers[&other.node_id];
-    admin.add_controller(other, endpoints).await.expect("it comes back");
+    admin.add_controller(other, endpoints).await.expect("the voter should be added again");
     for node in 1..=3 {
         cluster.kill(node).await;
         produce(
@@ -123,7 +136,7 @@ async fn last_voter_of_upgraded_quorum_starts_with_old_config() {
     wait_until("the quorum is dynamic", async || admin.update_features(&level, false, false).await.is_ok()).await;
     let before = quorum(&admin).await;
     for other in before.voters.iter().filter(|voter| voter.node_id != before.leader_id) {
-        admin.remove_controller(other).await.expect("a majority is left");
+        admin.remove_controller(other).await.expect("the voter should be removed");
     }
     cluster.stop(before.leader_id).await;
     cluster.start_node(before.leader_id);
@@ -139,11 +152,17 @@ async fn controllers_auto_join_and_rejoin_with_a_new_disk() {
     let admin = Admin::new(client(&cluster).await);
     wait_for_voters(&admin, &[1, 2, 3]).await;
     cluster.kill(3).await;
-    let lost = quorum(&admin).await.voters.into_iter().find(|voter| voter.node_id == 3).expect("it is a voter still");
+    let lost = quorum(&admin)
+        .await
+        .voters
+        .into_iter()
+        .find(|voter| voter.node_id == 3)
+        .expect("node 1 should still be a voter");
     cluster.replace_disk(3);
     cluster.start_node(3);
     let has_new_disk = |voter: &QuorumReplica| voter.node_id == 3 && voter.directory_id != lost.directory_id;
-    wait_for_committed_voters(&admin, "node 3 votes with its new disk", |voters| voters.iter().any(has_new_disk)).await;
+    wait_for_committed_voters(&admin, "node 3 is a voter with its new disk", |voters| voters.iter().any(has_new_disk))
+        .await;
     cluster.wait_ready().await;
     // The election now needs the vote of the node with the new disk.
     cluster.kill(1).await;
@@ -160,8 +179,8 @@ async fn removed_controller_does_not_auto_join_again() {
     let admin = Admin::new(client(&cluster).await);
     wait_for_voters(&admin, &[1, 2, 3]).await;
     let before = quorum(&admin).await;
-    let voter = before.voters.iter().find(|voter| voter.node_id == 3).expect("it is a voter");
-    wait_until("the change before is committed", async || admin.remove_controller(voter).await.is_ok()).await;
+    let voter = before.voters.iter().find(|voter| voter.node_id == 3).expect("node 3 should be a voter");
+    wait_until("the previous voter change is committed", async || admin.remove_controller(voter).await.is_ok()).await;
     cluster.stop(3).await;
     cluster.start_node(3);
     cluster.wait_ready().await;
@@ -172,7 +191,10 @@ async fn removed_controller_does_not_auto_join_again() {
     }
     let after = quorum(&admin).await;
     assert_eq!((ids(&after.voters), ids(&after.observers)), (vec![1, 2], vec![3]));
-    admin.add_controller(voter, &before.controllers[&3]).await.expect("an operator can still add it");
+    admin
+        .add_controller(voter, &before.controllers[&3])
+        .await
+        .expect("an operator should still be able to add the voter");
 }
 
 #[tokio::test]

@@ -1,13 +1,13 @@
 //! Authorization: every supported API under every kind of ACL, compared line by line with the responses of Apache Kafka
 //! 4.4.0 (S38).
 //!
-//! `rights/kafka-4.4.0.tsv` was recorded from four fresh nodes with StandardAuthorizer and metadata.version 4.4-IV2. It
-//! has one or two versions of each request under every ACL that affects the result. `rights/every-version.tsv`,
-//! recorded from another node, has each request in all its versions: with no ACLs, with a wrong one, and with the
-//! required ones by name, by prefix, by wildcard, and denied.
+//! `authorization/kafka-4.4.0.tsv` was recorded from four fresh nodes with StandardAuthorizer and metadata.version
+//! 4.4-IV2. It has one or two versions of each request under every ACL that affects the result.
+//! `authorization/every-version.tsv`, recorded from another node, has each request in all its versions: with no ACLs,
+//! with a wrong one, and with the required ones by name, by prefix, by wildcard, and denied.
 //!
 //! Each line gives the response to a request under each listed set of ACLs. Topics, groups and transactional IDs come
-//! in fours: `authorized_names` (the client is authorized), `own.missing` (authorized, but nonexistent), and `other` and
+//! in fours: `own` (the client is authorized), `own.missing` (authorized, but nonexistent), and `other` and
 //! `other.missing` (not authorized). The client and the admin are both anonymous; their ACLs distinguish them by source
 //! address.
 
@@ -48,7 +48,7 @@ struct TableRow {
 fn parse_table(table: &str) -> Vec<TableRow> {
     let of_line = |line: &str| {
         let [api, versions, request, acls, seen] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
-        let number = |text: &str| text.parse::<i16>().expect("a version");
+        let number = |text: &str| text.parse::<i16>().expect("the version should be a number");
         let range = |range: &str| {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             number(first)..=number(last)
@@ -92,7 +92,7 @@ type AclSpec = String;
 /// Expands a line's ACL sets: `A:X + B:Y|Z any; C:V` yields three. `None` means a super user.
 fn expand_acl_sets(acls: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
     let expand = |part: &str| -> Vec<AclSpec> {
-        let (start, operations) = part.rsplit_once(':').expect("a type and operations");
+        let (start, operations) = part.rsplit_once(':').expect("the ACL should have a resource type and operations");
         operations.split('|').map(|operation| format!("{start}:{operation}")).collect()
     };
     let one = |alternative: &str| -> Vec<Option<BTreeSet<AclSpec>>> {
@@ -158,8 +158,9 @@ fn creations(right: &str) -> Vec<AclCreation<'static>> {
     let mut words = right.split([':', ' ']);
     let mut word = || words.next().unwrap_or_default();
     let (kind, operation, pattern) = (word(), word(), word());
-    let kind = *ResourceType::ALL.iter().find(|one| one.name() == kind).expect("a type");
-    let operation = Operation::ALL.iter().find(|one| one.name() == operation).expect("an operation");
+    let kind = *ResourceType::ALL.iter().find(|one| one.name() == kind).expect("the resource type should be valid");
+    let operation =
+        Operation::ALL.iter().find(|one| one.name() == operation).expect("the operation name should be valid");
     let (names, resource_pattern_type): (&[&str], i8) = match pattern {
         _ if kind == ResourceType::Cluster => (authorized_names(kind), 3),
         "any" => (&["*"], 3),
@@ -258,11 +259,11 @@ fn s38_every_api_matches_kafka_under_every_acl() {
             }
         }
     }
-    assert!(mismatches.is_empty(), "{} answers differ:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(mismatches.is_empty(), "{} responses differ:\n{}", mismatches.len(), mismatches.join("\n"));
     let served = thalweg_server::supported_apis()
         .into_iter()
         .filter(|(key, _)| !requests::APIS_TESTED_ELSEWHERE.contains(&key.name()));
     let versions = served.flat_map(|(key, versions)| versions.map(move |version| (key.name(), version)));
     let unasked: Vec<_> = versions.filter(|version| !tested.contains(version)).collect();
-    assert_eq!(unasked, [], "every version of every served API has its question");
+    assert_eq!(unasked, [], "every version of every supported API should be tested");
 }

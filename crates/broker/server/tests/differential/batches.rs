@@ -59,7 +59,7 @@ pub(crate) fn idempotent(producer: i64, epoch: i16, sequence: i32, count: usize)
 
 /// Modifies a batch's header and recomputes its CRC.
 pub(crate) fn with_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
-    let mut header = BatchHeader::parse(&bytes).expect("a sound batch");
+    let mut header = BatchHeader::parse(&bytes).expect("the batch header should parse");
     change(&mut header);
     let mut out = header.to_bytes().to_vec();
     out.extend_from_slice(&bytes[out.len()..]);

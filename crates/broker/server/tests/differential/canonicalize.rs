@@ -19,7 +19,7 @@ pub(crate) enum Value {
 pub(crate) fn parse_debug(debug: &str) -> Value {
     let mut parser = Parser { rest: debug };
     let value = parser.value();
-    assert!(parser.rest.trim().is_empty(), "left over: {}", parser.rest);
+    assert!(parser.rest.trim().is_empty(), "unparsed input: {}", parser.rest);
     value
 }
 
@@ -96,7 +96,7 @@ impl Parser<'_> {
         let mut fields = Vec::new();
         while !self.eat('}') {
             let field = self.parse_word();
-            assert!(self.eat(':'), "a field has a value: {field} {}", self.rest);
+            assert!(self.eat(':'), "expected ':' after field {field}: {}", self.rest);
             fields.push((field, self.value()));
             self.eat(',');
         }
@@ -126,7 +126,7 @@ impl Parser<'_> {
                 _ => {}
             }
         }
-        panic!("a text that does not end")
+        panic!("unterminated string")
     }
 }
 

@@ -85,7 +85,9 @@ pub(crate) fn api_versions(script: &mut Script) {
     }
     // KIP-511: an unknown future version gets a version 0 response.
     script.connection.send_frame(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 9, 255, 255, 0]);
-    let RequestOutcome::Frame(frame) = script.connection.receive() else { panic!("a future ApiVersions is answered") };
+    let RequestOutcome::Frame(frame) = script.connection.receive() else {
+        panic!("an unknown ApiVersions version should get a response")
+    };
     script.record::<ApiVersionsRequest<'_>>("future", 99, versions_line(0, &frame));
 }
 

@@ -204,7 +204,7 @@ pub(crate) fn wait_for_config_changes(script: &mut Script, topic: &str) {
     let error = script.query(1, &change(TOPIC, topic, &[(MARKER_CONFIG, SET, Some(&mark))]), |response| {
         response.responses[0].error_code
     });
-    assert_eq!(error, 0, "{topic} takes no mark");
+    assert_eq!(error, 0, "failed to set the marker config on {topic}");
     for _ in 0..1_000_000 {
         let is_visible = script.query(4, &describe(TOPIC, topic, Some(&[MARKER_CONFIG])), |response| {
             response.results[0].configs.iter().any(|config| config.value.as_deref() == Some(&*mark))
@@ -213,7 +213,7 @@ pub(crate) fn wait_for_config_changes(script: &mut Script, topic: &str) {
             return;
         }
     }
-    panic!("a change of {topic} is never shown");
+    panic!("the config change on {topic} never became visible");
 }
 
 fn topic_step(script: &mut Script, label: &str, changes: &[Change<'_>]) {

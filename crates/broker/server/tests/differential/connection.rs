@@ -41,7 +41,7 @@ impl ReconnectingConnection {
 
     /// Connects from a different local address, to appear as another client.
     pub(crate) fn from_host(address: &str, host: &str) -> Self {
-        Self { host: Some(host.parse().expect("an address")), ..Self::new(address) }
+        Self { host: Some(host.parse().expect("the host should be an IP address")), ..Self::new(address) }
     }
 
     fn stream(&mut self) -> &mut TcpStream {
@@ -50,9 +50,9 @@ impl ReconnectingConnection {
                 Some(host) => connect_from(host, &self.address),
                 None => TcpStream::connect(&self.address),
             };
-            let stream = stream.expect("the broker accepts connections");
-            stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a read deadline");
-            stream.set_nodelay(true).expect("no delay");
+            let stream = stream.expect("the broker should accept connections");
+            stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("the read timeout should be set");
+            stream.set_nodelay(true).expect("TCP_NODELAY should be set");
             stream
         })
     }
@@ -67,7 +67,7 @@ impl ReconnectingConnection {
             assert_eq!(
                 frame.first_chunk(),
                 Some(&self.correlation_id.to_be_bytes()),
-                "{} v{version}: another's answer",
+                "{} v{version}: wrong correlation ID in the response",
                 R::NAME
             );
         }
@@ -117,7 +117,7 @@ impl ReconnectingConnection {
 fn connect_from(host: IpAddr, address: &str) -> std::io::Result<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.bind(&SocketAddr::new(host, 0).into())?;
-    socket.connect(&address.parse::<SocketAddr>().expect("an address").into())?;
+    socket.connect(&address.parse::<SocketAddr>().expect("the host should be an IP address").into())?;
     Ok(socket.into())
 }
 
@@ -139,8 +139,8 @@ pub(crate) fn frame(key: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
 /// Decodes the body of a response frame.
 pub(crate) fn body<'f, R: Request>(version: i16, frame: &'f [u8]) -> R::Response<'f> {
     let mut reader = Reader::new(frame);
-    decode_response_header(&mut reader, R::KEY, version).expect("a response header");
-    let response = R::Response::decode(&mut reader, version).expect("a response of this version");
-    assert!(reader.remaining() == 0, "{} v{version} has bytes after its end", R::NAME);
+    decode_response_header(&mut reader, R::KEY, version).expect("the response header should decode");
+    let response = R::Response::decode(&mut reader, version).expect("the response should decode in this version");
+    assert!(reader.remaining() == 0, "{} v{version} has trailing bytes", R::NAME);
     response
 }

@@ -5,34 +5,35 @@
 
 /// A Kafka bug: an uncaught exception becomes UNKNOWN_SERVER_ERROR, or no response at all.
 const KAFKA_UNCAUGHT_EXCEPTION: &str =
-    "Kafka stumbles over this request; here it is answered, or refused with what is wrong";
-const STRICTER_VALIDATION: &str = "no client sends this, and what is stored would say what is not so: refused";
+    "Kafka fails with an uncaught exception; Thalweg serves the request or returns a specific error";
+const STRICTER_VALIDATION: &str = "rejected: no client sends this, and the stored data would be incorrect";
 const AUTO_CREATED_TOPIC_RETURNED: &str =
-    "a topic that the request makes is told at once, which saves the client its next look-up";
+    "an auto-created topic is returned immediately, which saves the client a second lookup";
 const UNKNOWN_CONFIG_REJECTED: &str =
-    "Kafka keeps any name for plug-ins of a broker; this node has none, and a wrong name is told";
+    "Kafka accepts any config name for broker plugins; Thalweg has no plugins and rejects unknown names";
 const NO_CROSS_CONFIG_VALIDATION: &str =
-    "configs of tiered storage and plug-ins that are set for a broker are checked by themselves only";
+    "broker configs for tiered storage and plugins are validated individually, not against other configs";
 const TOPOLOGY_DESCRIPTION_BUILT_IN: &str =
-    "the coordinator keeps the application's description of its topology; in Kafka a plug-in has to";
+    "the coordinator stores the application's topology description; Kafka needs a plugin for this";
 const ONE_CLEANER_PER_DIR: &str =
-    "there is one cleaner a log dir, so its configs are not checked against a number of threads";
-const THALWEG_ONLY_CONFIG: &str = "a config of ours";
-const HIDDEN_AUTHORIZER_CONFIG: &str = "Kafka's authorizer has this config for itself, and shows it to nobody";
-const DIFFERENT_LOG_LEVEL: &str = "it is the level that the node was started with, and Kafka was started with another";
-const FASTER_FAILURE_DETECTION: &str = "a silent host is noticed within 3 s; in Kafka after 9";
-const DUPLICATES_PROCESSED: &str = "Kafka drops one of the two silently; both are appended or read, in their order";
-const KAFKA_RETRIES_FIRST: &str = "Kafka gives the same answer, but only after its own retries have run out";
+    "there is one cleaner per log directory, so its configs are not validated against a thread count";
+const THALWEG_ONLY_CONFIG: &str = "a Thalweg-only config";
+const HIDDEN_AUTHORIZER_CONFIG: &str = "in Kafka, this config is private to the authorizer and is never shown";
+const DIFFERENT_LOG_LEVEL: &str = "the two brokers were started with different log levels";
+const FASTER_FAILURE_DETECTION: &str = "an unresponsive host is detected within 3 s; Kafka takes 9 s";
+const DUPLICATES_PROCESSED: &str =
+    "Kafka silently drops one of the duplicates; Thalweg appends or reads both, in order";
+const KAFKA_RETRIES_FIRST: &str = "Kafka returns the same response, but only after exhausting its internal retries";
 
 /// Expected differences: a step label, or a prefix ending in `*`, and the reason.
 pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("AddPartitionsToTxn.frame.*", KAFKA_UNCAUGHT_EXCEPTION),
     (
         "AddPartitionsToTxn.other-epoch",
-        "a leader that names a newer epoch than the coordinator knows has asked one that was deposed: it is to ask the next",
+        "a newer epoch than the coordinator knows means that the coordinator was replaced, so the leader must retry with the new one",
     ),
     ("AlterConfigs.resource-twice", KAFKA_UNCAUGHT_EXCEPTION),
-    ("CreateTopics.config-padded", "a value is kept without the blanks around it, which mean nothing"),
+    ("CreateTopics.config-padded", "whitespace around the value is trimmed"),
     (
         "CreateTopics.name-internal",
         "a coordinator's topic is always compacted, because retention would delete live state",
@@ -53,7 +54,10 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("Fetch.max-bytes-negative", KAFKA_UNCAUGHT_EXCEPTION),
     ("Fetch.partition-max-bytes-negative", KAFKA_UNCAUGHT_EXCEPTION),
     ("Fetch.same-partition-twice", DUPLICATES_PROCESSED),
-    ("GetTelemetrySubscriptions.*", "clients are asked for sums, as Prometheus wants them, and not for what was added"),
+    (
+        "GetTelemetrySubscriptions.*",
+        "clients are asked for cumulative values, as Prometheus expects, instead of deltas",
+    ),
     ("IncrementalAlterConfigs.broker-unknown", UNKNOWN_CONFIG_REJECTED),
     ("IncrementalAlterConfigs.operation-*", KAFKA_UNCAUGHT_EXCEPTION),
     ("IncrementalAlterConfigs.values.broker.config.providers", "config providers are read at startup only"),
@@ -66,12 +70,12 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("ListOffsets.isolation-2", KAFKA_UNCAUGHT_EXCEPTION),
     (
         "ListOffsets.max-timestamp-of-deleted-records",
-        "Kafka names a record that was deleted and that nobody can read; here there is none",
+        "Kafka returns a deleted record that cannot be read; Thalweg returns none",
     ),
     ("Metadata.auto-create", AUTO_CREATED_TOPIC_RETURNED),
     ("Metadata.colliding-auto", AUTO_CREATED_TOPIC_RETURNED),
     ("Metadata.zero-id-and-no-name", KAFKA_UNCAUGHT_EXCEPTION),
-    ("OffsetForLeaderEpoch.epoch-minus-2", "an epoch below -1 is none, and has no end"),
+    ("OffsetForLeaderEpoch.epoch-minus-2", "an epoch below -1 is invalid and has no end offset"),
     ("Produce.codec-7", KAFKA_UNCAUGHT_EXCEPTION),
     ("Produce.delete-horizon", STRICTER_VALIDATION),
     ("Produce.epoch-negative", STRICTER_VALIDATION),
@@ -79,10 +83,10 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("Produce.log-append-time", STRICTER_VALIDATION),
     ("Produce.null", KAFKA_UNCAUGHT_EXCEPTION),
     ("Produce.same-partition-twice", DUPLICATES_PROCESSED),
-    ("Produce.sequence-repeated*", "a repeated batch has no append time of its own in a topic of create times"),
+    ("Produce.sequence-repeated*", "a duplicate batch has no log append time in a CreateTime topic"),
     ("Produce.trailing-byte", STRICTER_VALIDATION),
-    ("Produce.zeroes", "zeroes are no batch of format 2, which is said before their length is looked at"),
-    ("RemoveRaftVoter.frame.*", "node 0 is no voter, which is said"),
+    ("Produce.zeroes", "the batch format is checked before the length, and all zeros is not format 2"),
+    ("RemoveRaftVoter.frame.*", "the error reports that node 0 is not a voter"),
     ("StreamsGroupHeartbeat.entry", TOPOLOGY_DESCRIPTION_BUILT_IN),
     ("StreamsGroupHeartbeat.internal-missing", TOPOLOGY_DESCRIPTION_BUILT_IN),
     ("StreamsGroupHeartbeat.source-missing", TOPOLOGY_DESCRIPTION_BUILT_IN),

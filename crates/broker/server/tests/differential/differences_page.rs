@@ -12,8 +12,8 @@ use std::path::PathBuf;
 /// The heading of the generated section, which runs to the end of the page.
 const SECTION_HEADING: &str = "## Requests\n";
 /// Instructions for regenerating the page.
-const RENEW: &str = "write it again with `cargo xtask diff`, or where no Kafka can be had with \
-    `THALWEG_DIFFERENTIAL_UPDATE=1 cargo test -p thalweg-server --test differential`, and read what has changed";
+const RENEW: &str = "regenerate it with `cargo xtask diff`, or if Kafka is not available, with \
+    `THALWEG_DIFFERENTIAL_UPDATE=1 cargo test -p thalweg-server --test differential`, then review the changes";
 
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/book/differences.md")
@@ -21,12 +21,12 @@ fn path() -> PathBuf {
 
 /// Checks the committed page, or rewrites it if `THALWEG_DIFFERENTIAL_UPDATE` is set.
 pub(crate) fn check(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &AdvertisedApis) {
-    let current = std::fs::read_to_string(path()).expect("the page is there");
+    let current = std::fs::read_to_string(path()).expect("the page should exist");
     let expected =
-        regenerate(&current, &kafka.lines, &ours.lines, we_serve).expect("the page has a part about requests");
+        regenerate(&current, &kafka.lines, &ours.lines, we_serve).expect("the page should have a Requests section");
     let expected = expected + &response_details::page(&kafka.details, &ours.details);
     if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
-        std::fs::write(path(), expected).expect("the page is written");
+        std::fs::write(path(), expected).expect("the page should be writable");
         return;
     }
     if let Some(stale) = first_difference(&current, &expected) {
@@ -65,7 +65,7 @@ fn first_difference(current: &str, expected: &str) -> Option<String> {
             (old, new) if old == new => {}
             (old, new) => {
                 let line = |line: Option<&str>| line.unwrap_or("nothing").to_owned();
-                return Some(format!("line {number}\n  is     {}\n  wanted {}", line(old), line(new)));
+                return Some(format!("line {number}\n  actual   {}\n  expected {}", line(old), line(new)));
             }
         }
     }
@@ -86,15 +86,22 @@ fn a_stale_page_is_noticed() {
     );
     let page = "# Title\n\n## Clients\n\n".to_owned() + &report::page(&kafka, &ours, &kafka_serves, &we_serve);
     let stale = |page: &str, kafka: &Lines, ours: &Lines, we_serve: &AdvertisedApis| {
-        first_difference(page, &regenerate(page, kafka, ours, we_serve).expect("a part about requests")).is_some()
+        first_difference(
+            page,
+            &regenerate(page, kafka, ours, we_serve).expect("the page should have a Requests section"),
+        )
+        .is_some()
     };
-    assert!(!stale(&page, &kafka, &ours, &we_serve), "a fresh page is left alone");
+    assert!(!stale(&page, &kafka, &ours, &we_serve), "an up-to-date page should not be reported as stale");
     let fixed = lines(&[("Produce.null", 9, "a"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
     let broken = lines(&[("Produce.null", 9, "x"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "d")]);
     assert!(stale(&page, &kafka, &fixed, &we_serve) && stale(&page, &kafka, &broken, &we_serve));
     let mut more = we_serve.clone();
     more.insert(24, (0, 1));
-    assert!(stale(&page, &kafka, &ours, &more), "an API that is served since");
-    assert!(stale(&page.replace("Kafka stumbles", "Kafka trips"), &kafka, &ours, &we_serve), "another reason");
+    assert!(stale(&page, &kafka, &ours, &more), "a newly supported API should make the page stale");
+    assert!(
+        stale(&page.replace("Kafka fails with an uncaught exception", "Kafka trips"), &kafka, &ours, &we_serve),
+        "a changed reason should make the page stale"
+    );
     assert!(stale(&page.replace("≠1", "="), &kafka, &ours, &we_serve));
 }

@@ -46,7 +46,7 @@ fn malformed_bodies() -> Vec<(&'static str, Vec<u8>)> {
 /// Returns a body with every field zero, null or empty, and variants that are one byte short and one byte long.
 fn zero_body_variants(key: ApiKey, version: i16) -> Vec<(&'static str, Vec<u8>)> {
     let Some(zeroes) = zero_body(key, version) else {
-        assert!(APIS_WITHOUT_ZERO_BODY.contains(&key), "{} v{version} has no body of zeroes", key.name());
+        assert!(APIS_WITHOUT_ZERO_BODY.contains(&key), "{} v{version} has no all-zero body", key.name());
         return Vec::new();
     };
     let truncated = zeroes[..zeroes.len().saturating_sub(1)].to_vec();
@@ -94,7 +94,7 @@ fn is_skipped(key: ApiKey, version: i16, label: &str) -> bool {
 
 fn codec(key: ApiKey, end: &str) -> &'static Codec {
     let codec = CODECS.iter().find(|codec| codec.name.strip_suffix(end) == Some(key.name()));
-    codec.expect("every API has a request and a response")
+    codec.expect("every API should have a request and a response codec")
 }
 
 fn step(script: &mut Script, key: ApiKey, version: i16, label: &str, body: &[u8]) {
@@ -102,13 +102,14 @@ fn step(script: &mut Script, key: ApiKey, version: i16, label: &str, body: &[u8]
     let line = match script.connection.receive() {
         RequestOutcome::Frame(frame) => {
             let mut reader = Reader::new(&frame);
-            decode_response_header(&mut reader, key, version).expect("a response header");
-            let debug = (codec(key, "Response").describe)(reader.rest(), version).expect("a response of this version");
+            decode_response_header(&mut reader, key, version).expect("the response header should decode");
+            let debug = (codec(key, "Response").describe)(reader.rest(), version)
+                .expect("the response should decode in this version");
             canonical_line(&debug, version)
         }
         RequestOutcome::Closed => "closed".to_owned(),
         RequestOutcome::TimedOut => "silent".to_owned(),
-        RequestOutcome::Unencodable => unreachable!("bytes are sent as they are"),
+        RequestOutcome::Unencodable => unreachable!("raw frames are not encoded"),
     };
     script.lines.push((format!("{}.frame.{label}", key.name()), version, line));
 }

@@ -129,7 +129,7 @@ fn kafka_4_4_0_omits_unauthorized_group_topics_silently() {
     let report = send_and_map(&mut client, 6, &describe, |response| {
         response.groups[0].unknown_tags.get(GROUP_LAG).map(|report| String::from_utf8_lossy(report).into_owned())
     });
-    let report = report.expect("a report");
+    let report = report.expect("the response should include a report");
     assert!(
         report.contains("\"hidden_topics\":2") && report.contains("\"own\"") && !report.contains("third"),
         "{report}"

@@ -36,7 +36,7 @@ pub(crate) fn send_and_map<R: Request + Encode, T>(
 ) -> T {
     match wire.send_and_receive(version, request) {
         RequestOutcome::Frame(frame) => see(body::<R>(version, &frame)),
-        other => panic!("{} was answered with {other:?}", R::NAME),
+        other => panic!("{} got no response: {other:?}", R::NAME),
     }
 }
 
@@ -94,11 +94,11 @@ fn envelope(principal: &str) -> EnvelopeRequest<'static> {
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], validate_only: true, ..CreateTopicsRequest::default() };
-    let request = frame::encode_request(ApiKey::CreateTopics, 7, 0, None, &request).expect("a request");
+    let request = frame::encode_request(ApiKey::CreateTopics, 7, 0, None, &request).expect("the request should encode");
     let mut bytes = Writer { buf: vec![0, 0], ..Writer::default() };
-    let (type_, name) = principal.split_once(':').expect("a principal");
+    let (type_, name) = principal.split_once(':').expect("the principal should have the form TYPE:NAME");
     let principal = DefaultPrincipalData { type_: type_.into(), name: name.into(), ..DefaultPrincipalData::default() };
-    principal.encode(&mut bytes, 0).expect("a principal");
+    principal.encode(&mut bytes, 0).expect("the principal should have the form TYPE:NAME");
     EnvelopeRequest {
         request_data: request[4..].to_vec().into(),
         request_principal: Some(bytes.buf.into()),
@@ -112,13 +112,13 @@ fn envelope_error_code(wire: &mut ReconnectingConnection, principal: &str) -> Re
     send_and_map(wire, 0, &envelope(principal), |response| {
         let inner = response.response_data.ok_or(response.error_code)?;
         let mut reader = Reader::new(&inner);
-        frame::decode_response_header(&mut reader, ApiKey::CreateTopics, 7).expect("a header");
+        frame::decode_response_header(&mut reader, ApiKey::CreateTopics, 7).expect("the response header should decode");
         let inner =
             <protocol::messages::create_topics_response::CreateTopicsResponse<'_> as protocol::wire::Decode>::decode(
                 &mut reader,
                 7,
             );
-        Ok(inner.expect("an answer").topics[0].error_code)
+        Ok(inner.expect("the enveloped response should decode").topics[0].error_code)
     })
 }
 
@@ -131,10 +131,14 @@ fn s43_envelope_needs_cluster_action_and_uses_client_acls() {
     assert_eq!(
         envelope_error_code(&mut client, ANONYMOUS),
         Err(CLUSTER_AUTHORIZATION_FAILED),
-        "no broker, though the principal may"
+        "a non-broker should not be able to forward requests, even for an authorized principal"
     );
     replace_acls(&mut admin, &acl_set(&["CLUSTER:CLUSTER_ACTION"]));
-    assert_eq!(envelope_error_code(&mut client, ANONYMOUS), Ok(0), "the client's rights count, by its own address");
+    assert_eq!(
+        envelope_error_code(&mut client, ANONYMOUS),
+        Ok(0),
+        "the forwarded request should be authorized with the original client's address"
+    );
     assert_eq!(envelope_error_code(&mut client, "User:mallory"), Ok(TOPIC_AUTHORIZATION_FAILED));
 }
 
@@ -258,7 +262,11 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
         (response.responses[0].partition_responses[0].error_code, response.throttle_time_ms)
     });
     assert_eq!(code, 0);
-    assert!((owed(records.len())..owed(records.len()) + 200).contains(&wait), "{wait} for {} bytes", records.len());
+    assert!(
+        (owed(records.len())..owed(records.len()) + 200).contains(&wait),
+        "throttle time {wait} ms for {} bytes",
+        records.len()
+    );
     let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { max_wait_ms: 100, topics: vec![topic], ..FetchRequest::default() };
@@ -270,7 +278,7 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
         (read, response.throttle_time_ms)
     });
     assert_eq!(read, records.len());
-    assert!((owed(read)..owed(read) + 200).contains(&wait), "{wait} for {read} bytes");
+    assert!((owed(read)..owed(read) + 200).contains(&wait), "throttle time {wait} ms for {read} bytes");
     // Other clients are not blocked.
     assert_eq!(topic_error_code(&mut ReconnectingConnection::new(&node.address()), "t"), 0);
 }

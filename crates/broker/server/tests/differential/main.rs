@@ -8,11 +8,11 @@
 //!   every_api`. Without the first variable, Kafka is compared with the recording.
 //! - `THALWEG_DIFFERENTIAL_TARGET=HOST:PORT` tests a fresh node running at that address.
 //! - With `THALWEG_DIFFERENTIAL_PAGE=FILE`, that node is compared with the live Kafka at `THALWEG_DIFFERENTIAL_KAFKA`,
-//!   as `cargo xtask diff` does. `book.rs` checks that the resulting page is up to date.
+//!   as `cargo xtask diff` does. `differences_page.rs` checks that the resulting page is up to date.
 
 #![expect(
     clippy::type_complexity,
-    reason = "tables of cases read better with their columns' types than with a name for each"
+    reason = "tables of test cases are easier to read with inline column types than with type aliases"
 )]
 
 mod acls;
@@ -70,7 +70,8 @@ impl BrokerResponses {
     }
 
     fn load_recorded() -> BrokerResponses {
-        let read = |name| std::fs::read_to_string(golden_path(name)).expect("Kafka's answers are checked in");
+        let read =
+            |name| std::fs::read_to_string(golden_path(name)).expect("Kafka's recorded responses should be checked in");
         BrokerResponses {
             lines: parse(&read(TRANSCRIPT_FILE)),
             details: response_details::parse_recording(&read(DETAILS_FILE)),
@@ -84,7 +85,7 @@ fn record(kafka: &str) {
         (TRANSCRIPT_FILE, format_transcript(&script.lines)),
         (DETAILS_FILE, response_details::format_recording(&script.details)),
     ] {
-        std::fs::write(golden_path(name), HEADER.to_owned() + &text).expect("Kafka's answers are written");
+        std::fs::write(golden_path(name), HEADER.to_owned() + &text).expect("Kafka's responses should be written");
     }
 }
 
@@ -144,7 +145,7 @@ fn every_api_and_version_responds_as_kafka_does() {
     if let Ok(address) = std::env::var("THALWEG_DIFFERENTIAL_KAFKA") {
         assert!(
             kafka.lines == BrokerResponses::from_broker(&address).lines,
-            "Kafka does not answer as it was recorded"
+            "Kafka's responses differ from the recording"
         );
         return;
     }
@@ -163,7 +164,7 @@ fn every_api_and_version_responds_as_kafka_does() {
 /// Compares two live brokers and writes the differences page. Needs an idle machine, because a late response also
 /// fails.
 fn compare_live_brokers(page: &str) {
-    let address = |name: &str| std::env::var(name).expect("the address of a fresh broker");
+    let address = |name: &str| std::env::var(name).expect("the variable should hold the address of a fresh broker");
     let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
     let (theirs, ours) = (BrokerResponses::from_broker(&kafka), BrokerResponses::from_broker(&target));
     let text = report::page(
@@ -172,10 +173,10 @@ fn compare_live_brokers(page: &str) {
         &report::query_advertised_apis(&kafka),
         &report::query_advertised_apis(&target),
     ) + &response_details::page(&theirs.details, &ours.details);
-    std::fs::write(page, text).expect("the page is written");
+    std::fs::write(page, text).expect("the page should be writable");
     assert_compatible(&theirs, &ours);
     let late = response_details::delayed_only_by(&ours.details, &theirs.details);
-    assert!(late.is_empty(), "Kafka answers these at once: {late:?}");
+    assert!(late.is_empty(), "these responses are delayed, but Kafka sends them immediately: {late:?}");
 }
 
 /// Asserts that there are no unexpected differences, and that every expected difference occurs and matches its pinned
@@ -186,10 +187,10 @@ fn assert_compatible(kafka: &BrokerResponses, ours: &BrokerResponses) {
         (0..differences::EXPECTED_DIFFERENCES.len()).filter(|at| !matched_reasons.contains(at)).collect();
     let stale: Vec<_> = stale.iter().map(|at| differences::EXPECTED_DIFFERENCES[*at].0).collect();
     assert!(unexpected.is_empty(), "{} steps differ:\n{}", unexpected.len(), unexpected.join("\n"));
-    assert!(stale.is_empty(), "these differences are no more, take them off the list: {stale:?}");
+    assert!(stale.is_empty(), "these differences no longer occur; remove them from the list: {stale:?}");
     pinned::check(&expected);
     let too_soon = response_details::unexpectedly_fast(&kafka.details, &ours.details);
-    assert!(too_soon.is_empty(), "Kafka holds these answers back: {too_soon:?}");
+    assert!(too_soon.is_empty(), "these responses are immediate, but Kafka delays them: {too_soon:?}");
 }
 
 /// Returns whether our line equals Kafka's except for an error message where Kafka returns only a code. Such messages
@@ -203,8 +204,8 @@ fn only_adds_error_message(theirs: &str, ours: &str) -> bool {
     theirs.len() == ours.len() && theirs.into_iter().zip(ours).all(same)
 }
 
-/// Supported APIs whose Kafka responses are not recorded yet. `tests/recovery/moves.rs` tests this one with two log
-/// directories.
+/// Supported APIs whose Kafka responses are not recorded yet. `tests/recovery/log_dir_moves.rs` tests this one with two
+/// log directories.
 const UNRECORDED_APIS: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs];
 
 #[test]

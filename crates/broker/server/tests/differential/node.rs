@@ -63,19 +63,19 @@ impl ThalwegTestNode {
         // Otherwise the lag history topic would exist or not depending on the time of day.
         properties.set("thalweg.group.lag.history", "false");
         self.settings.iter().for_each(|(name, value)| properties.set(*name, *value));
-        let startup = NodeConfig::from_properties(&properties).expect("a sound configuration");
+        let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");
         self.start_count += 1;
         let environment = Environment { clock: Arc::clone(&self.clock), seed: self.start_count, ..Environment::real() };
-        self.node = Some(Node::start(startup.config, environment).expect("the node starts"));
+        self.node = Some(Node::start(startup.config, environment).expect("the node should start"));
     }
 
     pub(crate) fn address(&self) -> String {
-        self.node.as_ref().expect("a running node").bound_addr().to_string()
+        self.node.as_ref().expect("the node should be running").bound_addr().to_string()
     }
 
     /// Stops the node cleanly and restarts it.
     pub(crate) fn restart(&mut self) {
-        self.node.take().expect("a running node").shutdown().expect("a clean stop");
+        self.node.take().expect("the node should be running").shutdown().expect("the node should stop cleanly");
         self.run();
     }
 
@@ -134,7 +134,7 @@ pub(crate) fn format(dir: &Path, further: &[VersionedRecord]) {
     records.extend_from_slice(further);
     let voters = Voters { voters: vec![voter] };
     let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, START_TIME, &records, Some(&voters));
-    written.expect("the bootstrap snapshot");
+    written.expect("the bootstrap snapshot should be written");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
     meta.store(&RealDisk::new(), dir).expect("meta.properties");
 }

@@ -16,14 +16,19 @@ fn path() -> PathBuf {
 /// Rewrites the pinned responses.
 pub(crate) fn renew(actual: &Lines) {
     let lines: Vec<_> = actual.iter().map(|((label, version), line)| (label.clone(), *version, line.clone())).collect();
-    std::fs::write(path(), HEADER.to_owned() + &format_transcript(&lines)).expect("the answers are written");
+    std::fs::write(path(), HEADER.to_owned() + &format_transcript(&lines))
+        .expect("the pinned responses should be written");
 }
 
 /// Fails if a differing response does not match the pinned one, or if a pinned response no longer differs.
 pub(crate) fn check(actual: &Lines) {
-    let pinned = parse(&std::fs::read_to_string(path()).expect("the answers are there"));
+    let pinned = parse(&std::fs::read_to_string(path()).expect("the pinned responses should be readable"));
     let changed = changed_responses(&pinned, actual);
-    assert!(changed.is_empty(), "answers differ from Kafka's, but not as they did:\n{}", changed.join("\n"));
+    assert!(
+        changed.is_empty(),
+        "responses that differ from Kafka's no longer match the pinned ones:\n{}",
+        changed.join("\n")
+    );
 }
 
 fn changed_responses(pinned: &Lines, actual: &Lines) -> Vec<String> {

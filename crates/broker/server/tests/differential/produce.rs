@@ -170,7 +170,7 @@ fn malformed_batches(script: &mut Script) {
     produce_step(script, "zeroes", &|| vec![0; 100]);
     produce_step(script, "bad-checksum", &|| {
         let mut bytes = plain_batch(3);
-        *bytes.last_mut().expect("a batch has bytes") ^= 1;
+        *bytes.last_mut().expect("the batch should not be empty") ^= 1;
         bytes
     });
     produce_step(script, "cut-short", &|| {

@@ -21,7 +21,7 @@ pub(crate) fn query_advertised_apis(address: &str) -> AdvertisedApis {
         ..ApiVersionsRequest::default()
     };
     let RequestOutcome::Frame(frame) = ReconnectingConnection::new(address).send_and_receive(4, &software) else {
-        panic!("ApiVersions is not answered")
+        panic!("ApiVersions got no response")
     };
     let response = body::<ApiVersionsRequest<'_>>(4, &frame);
     response.api_keys.iter().map(|row| (row.api_key, (row.min_version, row.max_version))).collect()
@@ -37,13 +37,13 @@ pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &AdvertisedApis, w
         .collect();
     let steps: BTreeSet<&(String, i16)> = kafka.keys().chain(ours.keys()).collect();
     let mut out = format!(
-        "## Requests\n\n{} requests of {} steps were sent to both; {} answers differ, each for a reason below.\n\n",
+        "## Requests\n\n{} requests in {} steps were sent to both brokers. {} responses differ, for the reasons listed below.\n\n",
         steps.len(),
         steps.iter().map(|(label, _)| label).collect::<BTreeSet<_>>().len(),
         differing.len()
     );
     out.push_str(&versions(&steps, &differing, kafka_serves, we_serve));
-    out.push_str("\n### The differences\n\nOf each, what differs in the answer to its last version.\n\n| request | versions | Kafka | Thalweg | why |\n|---|---|---|---|---|\n");
+    out.push_str("\n### Response differences\n\nEach row shows the part of the response that differs, for the highest version listed.\n\n| request | versions | Kafka | Thalweg | reason |\n|---|---|---|---|---|\n");
     let mut labels: BTreeMap<&str, (Vec<i16>, &str)> = BTreeMap::new();
     for ((label, version), reason) in &differing {
         labels.entry(label).or_insert((Vec::new(), reason)).0.push(*version);
@@ -72,8 +72,8 @@ fn versions(
     we_serve: &AdvertisedApis,
 ) -> String {
     let last = kafka_serves.values().map(|(_, last)| *last).max().unwrap_or(0);
-    let mut out = "`=` every answer is the same, `≠N` N answers differ, `-` Kafka serves it and Thalweg does not, `+` served and not compared, or always refused; \
-                   empty: there is no such version.\n\n| API |"
+    let mut out = "`=` all responses match; `≠N` N responses differ; `-` supported by Kafka but not by Thalweg; `+` supported but not compared, or always rejected; \
+                   empty: the version does not exist.\n\n| API |"
         .to_owned();
     out.extend((0..=last).map(|version| format!(" {version} |")));
     out.push_str("\n|---|");
@@ -150,7 +150,7 @@ fn page_distinguishes_equal_different_and_unsupported() {
     assert!(page.contains("| Produce |  |  |  |  |  |  |  |  |  | ≠1 |"), "{page}");
     assert!(page.contains("| Fetch |  |  |  |  | = | ≠1 |  |  |  |  |"), "{page}");
     assert!(page.contains("| AddPartitionsToTxn | - | - |"), "{page}");
-    assert!(page.contains("| `Produce.null` | 9 | `a` | `x` | Kafka stumbles"), "{page}");
+    assert!(page.contains("| `Produce.null` | 9 | `a` | `x` | Kafka fails with an uncaught exception"), "{page}");
     assert!(page.contains("| `Fetch.plain` | 5 | `c` | `d` | not explained |"), "{page}");
     assert_eq!(format_ranges(&[0, 1, 2, 5]), "0-2, 5");
     assert_eq!(differing_parts("{a=1 b=2 c=3}", "{a=1 b=7 x c=3}"), ("b=2".into(), "b=7 x".into()));

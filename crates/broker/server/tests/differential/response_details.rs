@@ -31,7 +31,7 @@ impl ResponseDetails {
     }
 }
 
-/// Observations by step label and version.
+/// Response details by step label and version.
 pub(crate) type DetailsByStep = BTreeMap<(String, i16), ResponseDetails>;
 
 fn collect_error_messages(value: &Value, found: &mut Vec<String>) {
@@ -68,7 +68,7 @@ pub(crate) fn format_recording(all: &DetailsByStep) -> String {
     format_transcript(&lines.collect::<Vec<_>>())
 }
 
-/// Parses a [`format_recording`].
+/// Parses the output of [`format_recording`].
 pub(crate) fn parse_recording(text: &str) -> DetailsByStep {
     let details = |line: String| {
         let mut cells = line.split('\t');
@@ -93,10 +93,9 @@ pub(crate) fn unexpectedly_fast<'a>(kafka: &'a DetailsByStep, ours: &DetailsBySt
 
 /// Renders the page's sections on response timing and error messages.
 pub(crate) fn page(kafka: &DetailsByStep, ours: &DetailsByStep) -> String {
-    let mut out =
-        "\n### When answers come\n\nAn answer that Kafka holds back for more than 300 ms is held back here too, \
-        except these.\n\n| request | why |\n|---|---|\n"
-            .to_owned();
+    let mut out = "\n### Response timing\n\nIf Kafka delays a response by more than 300 ms, Thalweg does too, \
+        except for these requests.\n\n| request | reason |\n|---|---|\n"
+        .to_owned();
     out.extend(FASTER_THAN_KAFKA.iter().map(|(label, reason)| format!("| `{label}` | {reason} |\n")));
     let both = kafka
         .iter()
@@ -104,7 +103,7 @@ pub(crate) fn page(kafka: &DetailsByStep, ours: &DetailsByStep) -> String {
     let texts: BTreeSet<_> =
         both.flatten().filter(|(theirs, our_text)| theirs != our_text && !theirs.is_empty()).collect();
     out.push_str(&format!(
-        "\n### What errors say\n\n{} texts differ. Clients show them to people and go by the codes.\n\n\
+        "\n### Error messages\n\n{} messages differ. Clients display the message but act on the error code.\n\n\
          | Kafka | Thalweg |\n|---|---|\n",
         texts.len()
     ));
@@ -129,6 +128,6 @@ fn early_response_or_changed_error_message_is_detected() {
         [unexpectedly_fast(&kafka, &same), unexpectedly_fast(&kafka, &other)],
         [vec![], vec!["Fetch.deleted-topic"]]
     );
-    assert!(page(&kafka, &same).contains("0 texts differ"));
+    assert!(page(&kafka, &same).contains("0 messages differ"));
     assert!(page(&kafka, &other).contains("| No such topic. | topic is gone |"));
 }

@@ -87,12 +87,12 @@ fn metadata_survives_clean_shutdown_and_kill() {
     let before = visible_metadata(&node.address());
     assert!(before[0].contains("kept") && !before[0].contains("gone"), "{}", before[0]);
     node.restart();
-    assert_eq!(visible_metadata(&node.address()), before, "after a clean stop");
+    assert_eq!(visible_metadata(&node.address()), before, "after a clean shutdown");
     let second = new_producer_id(&mut Script::new(&node.address()));
     node.kill_and_restart();
     assert_eq!(visible_metadata(&node.address()), before, "after a kill");
     let third = new_producer_id(&mut Script::new(&node.address()));
-    assert!(first < second && second < third, "no producer id is given out twice: {first}, {second}, {third}");
+    assert!(first < second && second < third, "producer IDs should never be reused: {first}, {second}, {third}");
 }
 
 #[test]
@@ -102,12 +102,12 @@ fn connection_limit_takes_effect_without_restart() {
     alter_configs(&mut script, BROKER, "", &[("max.connections.per.ip", SET, Some("1"))]);
     assert!(
         !ReconnectingConnection::new(&node.address()).is_responsive(),
-        "the script has the one connection that may be"
+        "the script's connection should use up the limit of one"
     );
     alter_configs(&mut script, BROKER, "1", &[("max.connections.per.ip", SET, Some("2"))]);
     assert!(
         ReconnectingConnection::new(&node.address()).is_responsive(),
-        "a broker's own value goes before that of all brokers"
+        "a per-broker config should override the cluster-wide default"
     );
     drop(script);
     node.restart();
@@ -116,7 +116,11 @@ fn connection_limit_takes_effect_without_restart() {
         ReconnectingConnection::new(&node.address()),
         ReconnectingConnection::new(&node.address()),
     ];
-    assert_eq!(open.each_mut().map(ReconnectingConnection::is_responsive), [true, true, false], "also after a restart");
+    assert_eq!(
+        open.each_mut().map(ReconnectingConnection::is_responsive),
+        [true, true, false],
+        "the limit should still apply after a restart"
+    );
 }
 
 #[test]

@@ -36,7 +36,7 @@ impl Script {
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
     {
-        let versions = R::KEY.stable_versions().expect("a served API");
+        let versions = R::KEY.stable_versions().expect("the API should be supported");
         self.step_versions(label, versions, build_request);
     }
 
@@ -65,7 +65,10 @@ impl Script {
     }
 
     /// Runs a step in one version, and appends the text that `also` extracts from the response.
-    #[expect(clippy::disallowed_methods, reason = "an answer may be too soon, which no load on the machine causes")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "real time is used to detect early responses, which machine load cannot cause"
+    )]
     pub(crate) fn step_with<R>(
         &mut self,
         label: &str,
@@ -143,7 +146,7 @@ impl Script {
     {
         match self.connection.send_and_receive(version, request) {
             RequestOutcome::Frame(frame) => find(&body::<R>(version, &frame)),
-            other => panic!("{} was answered with {other:?}", R::NAME),
+            other => panic!("{} got no response: {other:?}", R::NAME),
         }
     }
 
@@ -188,13 +191,16 @@ pub(crate) fn format_transcript(lines: &[(String, i16, String)]) -> String {
 pub(crate) fn parse(transcript: &str) -> BTreeMap<(String, i16), String> {
     let mut all = BTreeMap::new();
     for line in transcript.lines().filter(|line| !line.starts_with('#')) {
-        let (label, rest) = line.split_once(" v").expect("a label and versions");
-        let (versions, line) = rest.split_once(' ').expect("versions and an answer");
+        let (label, rest) = line.split_once(" v").expect("the line should have a label and versions");
+        let (versions, line) = rest.split_once(' ').expect("the line should have versions and a response");
         let (first, last) = versions.split_once('-').unwrap_or((versions, versions));
-        let (first, last): (i16, i16) = (first.parse().expect("a version"), last.parse().expect("a version"));
+        let (first, last): (i16, i16) = (
+            first.parse().expect("the version should be a number"),
+            last.parse().expect("the version should be a number"),
+        );
         for version in first..=last {
             let before = all.insert((label.to_owned(), version), line.to_owned());
-            assert!(before.is_none(), "{label} v{version} stands twice");
+            assert!(before.is_none(), "{label} v{version} appears twice");
         }
     }
     all

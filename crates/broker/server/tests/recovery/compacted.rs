@@ -14,8 +14,8 @@ fn disk_with_empty_segment() -> FaultyMemDisk {
     assert_eq!(fixture.produce("t", 1, -1), [0]);
     stop(fixture);
     let file = |base: i64, suffix: &str| PathBuf::from(format!("/d1/t-0/{base:020}.{suffix}"));
-    let write = |path: &Path, bytes: &[u8]| disk.replace_atomically(path, bytes).expect("a write");
-    let mut batch = disk.read(&file(0, "log")).expect("a read").expect("the segment");
+    let write = |path: &Path, bytes: &[u8]| disk.replace_atomically(path, bytes).expect("the write should succeed");
+    let mut batch = disk.read(&file(0, "log")).expect("the read should succeed").expect("the segment should exist");
     batch[..8].copy_from_slice(&2_i64.to_be_bytes());
     for (base, log) in [(1, &[][..]), (2, &batch)] {
         write(&file(base, "log"), log);
@@ -28,7 +28,7 @@ fn disk_with_empty_segment() -> FaultyMemDisk {
 fn stop(fixture: SteppedNodeFixture) {
     let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
-    node.stop().expect("a clean stop");
+    node.stop().expect("the node should stop cleanly");
 }
 
 #[tokio::test]
@@ -37,7 +37,7 @@ async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
         let disk = disk_with_empty_segment();
         if let Some(offset) = compacted_to {
             let checkpoint = format!("0\n1\nt 0 {offset}\n");
-            disk.replace_atomically(Path::new(CHECKPOINT), checkpoint.as_bytes()).expect("a write");
+            disk.replace_atomically(Path::new(CHECKPOINT), checkpoint.as_bytes()).expect("the write should succeed");
         }
         let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
         assert_eq!(fixture.produce("t", 1, -1), [outcome], "compacted to {compacted_to:?}");
@@ -51,12 +51,13 @@ async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_cleaner_checkpoint() {
     let disk = disk_with_empty_segment();
-    disk.replace_atomically(Path::new(CHECKPOINT), b"0\n2\nt 0 2\nother 0 7\n").expect("a write");
+    disk.replace_atomically(Path::new(CHECKPOINT), b"0\n2\nt 0 2\nother 0 7\n").expect("the write should succeed");
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     fixture.delete("t");
     fixture.create("t", 1);
-    let checkpoint = disk.read(Path::new(CHECKPOINT)).expect("a read").expect("the checkpoint");
-    assert_eq!(String::from_utf8_lossy(&checkpoint), "0\n0\n", "nor of another one that is gone");
+    let checkpoint =
+        disk.read(Path::new(CHECKPOINT)).expect("the read should succeed").expect("the checkpoint should exist");
+    assert_eq!(String::from_utf8_lossy(&checkpoint), "0\n0\n", "entries of both deleted topics should be dropped");
     assert_eq!(fixture.produce("t", 1, -1), [0]);
     assert_eq!(fixture.offset_ranges("t"), [(0, 1)]);
 }

@@ -42,5 +42,5 @@ async fn coordinator_request_sees_earlier_acknowledged_topic_changes() {
     assert_eq!(fixture.committed_offset(), -1, "a consumer would skip five records of the new topic");
     fixture.commit_offset(2);
     fixture.node.step_coordinators();
-    assert_eq!(fixture.committed_offset(), 2, "the deletion is followed once");
+    assert_eq!(fixture.committed_offset(), 2, "the topic deletion should be applied only once");
 }

@@ -57,7 +57,7 @@ fn fetch(topics: &[&'static str], max_wait_ms: i32) -> FetchRequest<'static> {
 impl SteppedNodeFixture {
     /// Returns whether the request is still pending after the node has done everything it can without a sync.
     fn stays_pending<R: Request + Encode>(&mut self, version: i16, request: &R) -> bool {
-        let frame = encode_request(R::KEY, version, 7, Some("test"), request).expect("a request");
+        let frame = encode_request(R::KEY, version, 7, Some("test"), request).expect("the request should encode");
         match self.connection.send_frame(&frame[4..]) {
             Reply::Deferred(mut pending) => pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending(),
             _ => false,
@@ -71,7 +71,10 @@ async fn list_offsets_includes_records_acked_with_acks_1() {
         let mut fixture = start_with_acked_record();
         let found = fixture.send(8, &list_offsets(timestamp), |response| response.topics[0].partitions[0].offset);
         assert_eq!(found, offset, "timestamp {timestamp}");
-        assert!(!fixture.stays_pending(8, &list_offsets(timestamp)), "everything is on disk");
+        assert!(
+            !fixture.stays_pending(8, &list_offsets(timestamp)),
+            "the request should not wait once everything is on disk"
+        );
     }
 }
 
@@ -95,7 +98,7 @@ async fn records_acked_with_acks_1_can_be_deleted() {
 async fn fetch_with_no_wait_returns_records_acked_with_acks_1() {
     let mut fixture = start_with_acked_record();
     let bytes = fixture.send(11, &fetch(&["t"], 0), |response| response.responses[0].partitions[0].records.len());
-    assert!(bytes > 0, "nothing, as if the record were not there");
+    assert!(bytes > 0, "the fetch should return the acknowledged record");
 }
 
 /// Regression test: clients fetch again as soon as they get a response, so they fetched a deleted topic thousands of
@@ -107,7 +110,7 @@ async fn deleted_topic_does_not_end_fetch_wait_early() {
     fixture.delete("t");
     assert!(fixture.stays_pending(11, &fetch(&["idle"], 500)));
     assert!(fixture.stays_pending(11, &fetch(&["t", "idle"], 500)));
-    assert!(!fixture.stays_pending(11, &fetch(&["t"], 500)), "there is nothing to wait for");
+    assert!(!fixture.stays_pending(11, &fetch(&["t"], 500)), "a fetch of only a deleted topic should not wait");
     assert!(!fixture.stays_pending(11, &fetch(&["t", "idle"], 0)));
 }
 

@@ -26,7 +26,7 @@ impl DiskWrapper for FileTrackingDisk {
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.inner.open(path, mode)?;
-        self.opened.lock().expect("the files").push((path.to_owned(), Arc::downgrade(&file)));
+        self.opened.lock().expect("the lock should not be poisoned").push((path.to_owned(), Arc::downgrade(&file)));
         Ok(file)
     }
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -45,7 +45,7 @@ impl FileTrackingDisk {
     /// Returns the number of open files in the partition.
     fn open_file_count(&self, partition: &str) -> usize {
         let dir = Path::new("/d1").join(partition);
-        let opened = self.opened.lock().expect("the files");
+        let opened = self.opened.lock().expect("the lock should not be poisoned");
         opened.iter().filter(|(path, file)| path.starts_with(&dir) && file.strong_count() > 0).count()
     }
 
@@ -100,8 +100,10 @@ fn fetch(fixture: &mut SteppedNodeFixture, fetch_offset: i64) -> OutgoingRespons
     let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..FetchRequest::default() };
-    let frame = encode_request(FetchRequest::KEY, 11, 7, Some("test"), &request).expect("a request");
-    let Reply::Ready(outgoing) = fixture.connection.send_frame(&frame[4..]) else { panic!("there are records") };
+    let frame = encode_request(FetchRequest::KEY, 11, 7, Some("test"), &request).expect("the request should encode");
+    let Reply::Ready(outgoing) = fixture.connection.send_frame(&frame[4..]) else {
+        panic!("the fetch should return records immediately")
+    };
     assert_eq!(outgoing.files.len(), 1);
     outgoing
 }
@@ -118,7 +120,11 @@ async fn deleted_topic_is_removed_after_delay_despite_readers() {
     assert!(disk.open_file_count("t-0") > 1);
     fixture.delete("t");
     fixture.wait(DELAY_MS - 100);
-    assert_eq!((disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)), (1, true), "a reader goes on");
+    assert_eq!(
+        (disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)),
+        (1, true),
+        "the file should stay readable until the delay expires"
+    );
     fixture.wait(100);
     assert_eq!((disk.pending_deletions("t-0"), disk.open_file_count("t-0")), (0, 0));
     assert!(!can_be_read(&*slow.files[0].file));
@@ -151,7 +157,11 @@ async fn full_disk_removes_unread_deleted_files_immediately() {
     fixture.wait(100);
     fixture.delete("t");
     fixture.wait(100);
-    assert_eq!((disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)), (1, true), "somebody reads it");
+    assert_eq!(
+        (disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)),
+        (1, true),
+        "a file that is being read should be kept"
+    );
     drop(slow);
     fixture.wait(100);
     assert_eq!((disk.pending_deletions("t-0"), disk.open_file_count("t-0")), (0, 0));

@@ -30,7 +30,7 @@ fn has_partition_dir(disk: &dyn Disk, dir: &str, topic: &str, index: i32) -> boo
 pub(super) fn stop(fixture: SteppedNodeFixture) {
     let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
-    node.stop().expect("a clean stop");
+    node.stop().expect("the node should stop cleanly");
 }
 
 /// Returns the error code of each log directory.
@@ -88,19 +88,19 @@ impl LogDirFault {
             LogDirFault::CheckpointMalformed => "recovery-point-offset-checkpoint",
             LogDirFault::WriteAheadUnreadable => WRITE_AHEAD_FILE,
         });
-        let intact = disk.read(&path).expect("a read");
+        let intact = disk.read(&path).expect("the read should succeed");
         match self {
             LogDirFault::MetaPropertiesUnreadable | LogDirFault::WriteAheadUnreadable => {
-                *breakable.unreadable_path.lock().expect("the path") = Some(path.clone());
+                *breakable.unreadable_path.lock().expect("the lock should not be poisoned") = Some(path.clone());
             }
             LogDirFault::MetaPropertiesMalformed | LogDirFault::CheckpointMalformed => {
-                disk.replace_atomically(&path, b"\0\0\0\0").expect("a write");
+                disk.replace_atomically(&path, b"\0\0\0\0").expect("the write should succeed");
             }
         }
         let disk = disk.clone();
         let repair = move || match intact {
-            Some(intact) => disk.replace_atomically(&path, &intact).expect("a write"),
-            None => disk.remove_file(&path).expect("a removal"),
+            Some(intact) => disk.replace_atomically(&path, &intact).expect("the write should succeed"),
+            None => disk.remove_file(&path).expect("the file should be removed"),
         };
         (breakable, repair)
     }
@@ -111,7 +111,7 @@ impl LogDirFault {
 async fn vanished_log_dir_goes_offline_and_is_not_recreated() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, on_second) = start_with_two_dirs(&disk);
-    disk.remove_file(Path::new("/d2/meta.properties")).expect("a removal");
+    disk.remove_file(Path::new("/d2/meta.properties")).expect("the file should be removed");
     fixture.create("new", PARTITIONS);
     assert!((0..PARTITIONS).all(|index| !has_partition_dir(&disk, "/d2", "new", index)));
     fixture.wait(2_000);
@@ -139,7 +139,7 @@ async fn log_dir_failing_at_startup_is_offline_and_others_are_served() {
         };
         let (breakable, repair) = damage.inject(&disk, "/d2");
         let mut fixture = SteppedNodeFixture::start_seeded(Arc::clone(&breakable) as Arc<dyn Disk>, &DIRS, 6);
-        assert_eq!(fixture.node.failed(), None, "{damage:?}: one of two log dirs is left");
+        assert_eq!(fixture.node.failed(), None, "{damage:?}: the node should keep running on the remaining log dir");
         fixture.wait(2_000);
         assert_eq!(dir_codes(&mut fixture), [("/d1".to_owned(), 0), ("/d2".to_owned(), STORAGE_ERROR)], "{damage:?}");
         assert_eq!(partition_metadata(&mut fixture, "t"), expected_metadata(&on_second), "{damage:?}, clean: {clean}");
@@ -162,9 +162,13 @@ async fn log_dir_failing_at_startup_is_offline_and_others_are_served() {
         assert_eq!(
             partition_metadata(&mut fixture, "t"),
             expected_metadata(&[false; PARTITIONS as usize]),
-            "{damage:?}: the dir is back"
+            "{damage:?}: the log dir should be online again"
         );
-        assert_eq!(fixture.produce("t", PARTITIONS, -1), [0; PARTITIONS as usize], "{damage:?}: the dir is back");
+        assert_eq!(
+            fixture.produce("t", PARTITIONS, -1),
+            [0; PARTITIONS as usize],
+            "{damage:?}: the log dir should be online again"
+        );
         assert_eq!(fixture.produce("new", PARTITIONS, -1), [0; PARTITIONS as usize], "{damage:?}");
     }
 }
@@ -185,13 +189,17 @@ async fn partitions_of_failed_log_dir_have_no_leader_until_it_returns() {
     // The controller is notified on the next housekeeping tick, without waiting for the next heartbeat.
     fixture.wait(1);
     assert_eq!(partition_metadata(&mut fixture, "t"), expected_metadata(&on_second));
-    assert_eq!(fixture.produce("t", PARTITIONS, -1), expected, "why there is no leader is said");
+    assert_eq!(
+        fixture.produce("t", PARTITIONS, -1),
+        expected,
+        "leaderless partitions should still report the storage error"
+    );
     stop(fixture);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &DIRS);
     assert_eq!(
         partition_metadata(&mut fixture, "t"),
         expected_metadata(&[false; PARTITIONS as usize]),
-        "the dir is back"
+        "the log dir should be online again"
     );
     assert_eq!(fixture.produce("t", PARTITIONS, -1), [0; PARTITIONS as usize]);
 }
@@ -222,16 +230,21 @@ fn unformatted_foreign_or_locked_log_dir_prevents_startup() {
         let meta = MetaProperties { cluster_id: cluster_id.into(), node_id, directory_id: Some(Uuid(9)) };
         meta.store(&disk, Path::new("/d2")).expect("meta.properties");
     };
-    let reason = |disk: &FaultyMemDisk| start(Arc::new(disk.clone()), &DIRS).err().expect("no start").to_string();
+    let reason = |disk: &FaultyMemDisk| {
+        start(Arc::new(disk.clone()), &DIRS).err().expect("the node should fail to start").to_string()
+    };
     store(CLUSTER_ID, 2);
-    assert_eq!(reason(&disk), "/d2 belongs to node 2, this is node 1");
+    assert_eq!(reason(&disk), "/d2 belongs to node 2, but this is node 1");
     store("another", 1);
-    assert_eq!(reason(&disk), "/d2 belongs to cluster another, another log dir to 4L6g3nShT-eMCtK--X86sw");
+    assert_eq!(
+        reason(&disk),
+        "/d2 belongs to cluster another, but another log directory belongs to cluster 4L6g3nShT-eMCtK--X86sw"
+    );
     store(CLUSTER_ID, 1);
-    let lock = disk.lock(Path::new("/d2/.lock")).expect("a lock").expect("nobody has it");
-    assert_eq!(reason(&disk), "another process uses the log dir /d2");
+    let lock = disk.lock(Path::new("/d2/.lock")).expect("locking should succeed").expect("the lock should be free");
+    assert_eq!(reason(&disk), "the log dir /d2 is in use by another process");
     drop(lock);
-    disk.remove_file(Path::new("/d2/meta.properties")).expect("a removal");
+    disk.remove_file(Path::new("/d2/meta.properties")).expect("the file should be removed");
     assert_eq!(reason(&disk), "the log dir /d2 is not formatted: run `thalweg storage format`");
 }
 
@@ -242,14 +255,14 @@ fn healthz_and_metrics_report_log_dir_that_failed_at_startup() {
     let (breakable, _) = LogDirFault::MetaPropertiesUnreadable.inject(&disk, "/d2");
     let config = config(&DIRS, &[("thalweg.metrics.listen", "127.0.0.1:0")]);
     let environment = Environment { disk: breakable, network: Network::Sockets, ..Environment::real() };
-    let node = Node::start(config, environment).expect("the node starts");
-    let metrics = node.metrics_addr().expect("the listener");
-    assert_eq!(get(metrics, "/healthz").expect("the listener answers").1, "offline log dirs: /d2\n");
-    assert_eq!(get(metrics, "/readyz").expect("the listener answers").1, "ready\n");
-    let (_, metrics) = get(metrics, "/metrics").expect("the listener answers");
+    let node = Node::start(config, environment).expect("the node should start");
+    let metrics = node.metrics_addr().expect("the node should have a metrics listener");
+    assert_eq!(get(metrics, "/healthz").expect("the metrics listener should respond").1, "offline log dirs: /d2\n");
+    assert_eq!(get(metrics, "/readyz").expect("the metrics listener should respond").1, "ready\n");
+    let (_, metrics) = get(metrics, "/metrics").expect("the metrics listener should respond");
     assert!(metrics.contains("\nthalweg_offline_log_dirs 1\n"), "{metrics}");
     assert_eq!(node.failed(), None);
-    node.shutdown().expect("a clean stop");
-    assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("a read").is_some());
-    assert!(disk.read(Path::new("/d2/.kafka_cleanshutdown")).expect("a read").is_none());
+    node.shutdown().expect("the node should stop cleanly");
+    assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("the read should succeed").is_some());
+    assert!(disk.read(Path::new("/d2/.kafka_cleanshutdown")).expect("the read should succeed").is_none());
 }

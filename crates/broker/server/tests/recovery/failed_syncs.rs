@@ -22,8 +22,8 @@ use tokio::time::Instant;
 fn start_fixture(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
     let environment = environment(Arc::new(disk.clone()), &clock);
-    let mut node = SteppedNode::start(config(&["/d1"], more), &environment).expect("the node starts");
-    let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
+    let mut node = SteppedNode::start(config(&["/d1"], more), &environment).expect("the node should start");
+    let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
     SteppedNodeFixture { node, connection, clock }
 }
 
@@ -41,7 +41,11 @@ async fn wal_only_records_survive_a_failed_commit_during_a_flush() {
             format(&disk, &["/d1"]);
             let mut fixture = start_fixture(&disk, &[("log.flush.offset.checkpoint.interval.ms", flush_interval)]);
             fixture.create("t", 5);
-            assert_eq!(fixture.produce("t", 5, -1), [0; 5], "confirmed by way of the write-ahead file");
+            assert_eq!(
+                fixture.produce("t", 5, -1),
+                [0; 5],
+                "the records should be acknowledged through the write-ahead log"
+            );
             assert_eq!(fixture.produce_to("t", 0..1, 1), [0]);
             fixture.clock.advance(5_000);
             assert!(fixture.node.begin_commit(0));
@@ -80,10 +84,10 @@ async fn commit_in_progress_during_failed_flush_acknowledges_nothing() {
         drop(fixture);
         if end == Some(1) {
             visible += 1;
-            assert_eq!(log_end_after_power_loss(&disk), Some(1), "seed {seed}: shown, and then lost");
+            assert_eq!(log_end_after_power_loss(&disk), Some(1), "seed {seed}: a visible record was lost");
         }
     }
-    assert!(visible < 40, "no flush has failed before its round was over");
+    assert!(visible < 40, "no seed made a flush fail before its group commit finished");
 }
 
 #[tokio::test]
@@ -97,9 +101,10 @@ async fn metadata_log_opens_after_flush_during_a_failed_commit() {
         let topic =
             CreatableTopic { name: "u".into(), num_partitions: 1, replication_factor: 1, ..CreatableTopic::default() };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
-        let frame = encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("a request");
+        let frame =
+            encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("the request should encode");
         let Reply::Deferred(mut pending) = fixture.connection.send_frame(&frame[4..]) else {
-            panic!("answered before it is on disk")
+            panic!("the response was sent before the change was on disk")
         };
         assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         fixture.clock.advance(1_000);
@@ -135,15 +140,17 @@ enum Flush {
 
 impl SlowFlushDisk {
     fn set(&self, state: Flush) {
-        *self.state.lock().expect("the state") = state;
+        *self.state.lock().expect("the lock should not be poisoned") = state;
         self.state_changed.notify_all();
     }
 
     fn wait_for(&self, expected: Flush) {
-        let waited = self
-            .state_changed
-            .wait_timeout_while(self.state.lock().expect("the state"), DEADLINE, |state| *state != expected);
-        assert!(!waited.expect("the state").1.timed_out(), "never {expected:?}");
+        let waited = self.state_changed.wait_timeout_while(
+            self.state.lock().expect("the lock should not be poisoned"),
+            DEADLINE,
+            |state| *state != expected,
+        );
+        assert!(!waited.expect("the lock should not be poisoned").1.timed_out(), "never {expected:?}");
     }
 }
 
@@ -153,7 +160,7 @@ impl DiskWrapper for SlowFlushDisk {
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
         let is_flush = std::thread::current().name() == Some("flusher-0");
-        if is_flush && *self.state.lock().expect("the state") == Flush::Armed {
+        if is_flush && *self.state.lock().expect("the lock should not be poisoned") == Flush::Armed {
             self.set(Flush::Blocked);
             self.wait_for(Flush::Failing);
             self.inner.inject(DiskFault::Sync, 0);
@@ -168,21 +175,23 @@ fn send<R: Request + Encode, T>(
     request: &R,
     read: impl FnOnce(R::Response<'_>) -> T,
 ) -> T {
-    stream.write_all(&encode_request(R::KEY, version, 7, Some("test"), request).expect("a request")).expect("sent");
+    stream
+        .write_all(&encode_request(R::KEY, version, 7, Some("test"), request).expect("the request should encode"))
+        .expect("sent");
     let mut len = [0; 4];
-    stream.read_exact(&mut len).expect("a length");
+    stream.read_exact(&mut len).expect("the response size should be read");
     let mut bytes = vec![0; u32::from_be_bytes(len) as usize];
-    stream.read_exact(&mut bytes).expect("an answer");
+    stream.read_exact(&mut bytes).expect("the response should be read");
     let mut reader = Reader::new(&bytes);
-    decode_response_header(&mut reader, R::KEY, version).expect("a header");
-    read(R::Response::decode(&mut reader, version).expect("a response"))
+    decode_response_header(&mut reader, R::KEY, version).expect("the response header should decode");
+    read(R::Response::decode(&mut reader, version).expect("the response should decode"))
 }
 
 /// Returns whether this process still has a thread with this name after `deadline`.
 fn thread_outlives(name: &str, deadline: Duration) -> bool {
     let until = Instant::now() + deadline;
     let is_running = || {
-        let tasks = std::fs::read_dir("/proc/self/task").expect("this process's threads");
+        let tasks = std::fs::read_dir("/proc/self/task").expect("the process's threads should be listed");
         let names = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("comm")).ok());
         names.into_iter().any(|found| found.trim_end() == name)
     };
@@ -203,7 +212,7 @@ fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
         Arc::new(SlowFlushDisk { inner: disk.clone(), state: Mutex::new(Flush::Idle), state_changed: Condvar::new() });
     let shared = Arc::clone(&own) as Arc<dyn Disk>;
     let environment = Environment { disk: shared, network: Network::Sockets, ..Environment::real() };
-    let node = Node::start(config(&["/d1"], &[]), environment).expect("the node starts");
+    let node = Node::start(config(&["/d1"], &[]), environment).expect("the node should start");
     let mut stream = TcpStream::connect(node.bound_addr()).expect("connects");
     let topic =
         CreatableTopic { name: "t".into(), num_partitions: 5, replication_factor: 1, ..CreatableTopic::default() };
@@ -220,7 +229,7 @@ fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
     let has_failed = send(&mut stream, 11, &request, |response| {
         response.responses[0].partition_responses.iter().any(|partition| partition.error_code != 0)
     });
-    assert!(!has_failed, "confirmed by way of the write-ahead file");
+    assert!(!has_failed, "the records should be acknowledged through the write-ahead log");
     drop(stream);
     own.wait_for(Flush::Blocked);
     let stopped = std::thread::scope(|scope| {
@@ -228,10 +237,10 @@ fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
         // If the committer exited before the flusher, nothing would report a failed flush.
         let outlives = thread_outlives("committer-0", Duration::from_secs(2));
         own.set(Flush::Failing);
-        (outlives, stopping.join().expect("the stop"))
+        (outlives, stopping.join().expect("the shutdown thread should not panic"))
     });
     assert!(stopped.0 && stopped.1.is_err(), "{stopped:?}");
-    assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("a read").is_none());
+    assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("the read should succeed").is_none());
     let ends: Vec<i64> = start_fixture(&disk.crash(), &[]).offset_ranges("t").iter().map(|(_, end)| *end).collect();
     assert_eq!(ends, [1; 5]);
 }

@@ -30,7 +30,8 @@ fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -> i16 {
 /// Returns the partition's directories, including those with suffixes.
 fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
     let list_dir = |dir: &&str| {
-        let names = disk.list(Path::new(dir)).expect("a list").into_iter().map(|entry| entry.name);
+        let names =
+            disk.list(Path::new(dir)).expect("the directory should be listed").into_iter().map(|entry| entry.name);
         names.filter(|name| name.starts_with("t-0")).map(|name| format!("{dir}/{name}")).collect::<Vec<_>>()
     };
     DIRS.iter().flat_map(list_dir).collect()
@@ -71,7 +72,7 @@ async fn replica_moves_between_log_dirs_during_writes() {
     while partition_dirs(&disk).len() != 1 || !partition_dirs(&disk)[0].starts_with(to) {
         assert_eq!(fixture.produce("t", 1, -1), [0]);
         written += 1;
-        assert!(written < 100, "it does not move: {:?}", partition_dirs(&disk));
+        assert!(written < 100, "the replica did not move: {:?}", partition_dirs(&disk));
         step_move(&mut fixture);
         if written > 20 {
             fixture.wait(60_000);
@@ -121,7 +122,7 @@ fn lose_power_at(at: u64) -> bool {
         assert_eq!(codes, [0]);
         confirmed += 1;
         steps += 1;
-        assert!(steps < 200, "the move does not end: {:?}", partition_dirs(&disk));
+        assert!(steps < 200, "the move did not finish: {:?}", partition_dirs(&disk));
         step_move(&mut fixture);
         if steps > 20 {
             fixture.wait(60_000);
@@ -132,12 +133,21 @@ fn lose_power_at(at: u64) -> bool {
     let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(left.clone()), &DIRS, 77);
     let ends = fixture.offset_ranges("t");
     let is_intact = matches!(ends[..], [(2, end)] if end >= confirmed);
-    assert!(is_intact, "cut at {at}: {confirmed} were confirmed, and there is {ends:?} in {:?}", partition_dirs(&left));
-    assert_eq!(fixture.produce("t", 1, -1), [0], "cut at {at}");
+    assert!(
+        is_intact,
+        "power loss at {at}: {confirmed} records were acknowledged, but found {ends:?} in {:?}",
+        partition_dirs(&left)
+    );
+    assert_eq!(fixture.produce("t", 1, -1), [0], "power loss at {at}");
     // A leftover replica must not be mistaken for a later topic of the same name.
     fixture.delete("t");
     fixture.create("t", 1);
-    assert_eq!(fixture.produce("t", 1, -1), [0], "cut at {at}: a new topic beside {:?}", partition_dirs(&left));
+    assert_eq!(
+        fixture.produce("t", 1, -1),
+        [0],
+        "power loss at {at}: re-created topic with directories {:?}",
+        partition_dirs(&left)
+    );
     true
 }
 
@@ -145,7 +155,7 @@ fn lose_power_at(at: u64) -> bool {
 async fn power_loss_at_any_point_of_a_move_loses_nothing() {
     // Disable tokio's cooperative budget, which would stall responses during this one long poll.
     let crash_points = tokio::task::unconstrained(async { (0..).take_while(|at| lose_power_at(*at)).count() }).await;
-    assert!(crash_points > 50, "a move takes more operations of the disk than {crash_points}");
+    assert!(crash_points > 50, "a move should take more than {crash_points} disk operations");
 }
 
 /// Regression test: the future replica has no batch from such a producer, and its snapshots did not include the
@@ -188,7 +198,12 @@ fn start_with_many_segments(disk: &FaultyMemDisk) -> SteppedNodeFixture {
 /// Returns the log directory that the metadata assigns to the replica.
 fn assigned(fixture: &SteppedNodeFixture) -> Uuid {
     let image = fixture.node.metadata();
-    image.topics().by_name("t").and_then(|topic| topic.partition(0)).expect("it is there").directory_of(NodeId(1))
+    image
+        .topics()
+        .by_name("t")
+        .and_then(|topic| topic.partition(0))
+        .expect("the partition should exist")
+        .directory_of(NodeId(1))
 }
 
 /// While the metadata names the new log directory, the controller considers a failure of the old one harmless.
@@ -201,7 +216,7 @@ async fn assignment_changes_only_after_copy_and_reverts_on_failure() {
         step_move(&mut fixture);
         assigned(&fixture) == directory_id(1)
     });
-    assert!((5..100).contains(&steps.count()), "a turn copies one segment");
+    assert!((5..100).contains(&steps.count()), "each step should copy one segment");
     disk.inject(DiskFault::Write, 0);
     assert_ne!(fixture.produce("t", 1, -1), [0]);
     disk.clear_faults();
@@ -222,6 +237,6 @@ async fn throttled_move_resumes_when_the_throttle_is_raised() {
         assert_eq!(fixture.send(1, &request, |response| response.responses[0].error_code), 0);
         assert_eq!(request_move(&mut fixture, "/d1"), 0);
         (0..100).for_each(|_| step_move(&mut fixture));
-        assert_eq!(assigned(&fixture), directory_id(log_dir), "at {rate} bytes a second");
+        assert_eq!(assigned(&fixture), directory_id(log_dir), "at {rate} bytes per second");
     }
 }

@@ -26,8 +26,8 @@ fn start(disk: &FaultyMemDisk, dirs: &[&str]) -> SteppedNodeFixture {
 fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
     let environment = Environment { seed, ..environment(Arc::new(disk.clone()), &clock) };
-    let mut node = SteppedNode::start(config(dirs, &[METADATA_DIR]), &environment).expect("the node starts");
-    let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
+    let mut node = SteppedNode::start(config(dirs, &[METADATA_DIR]), &environment).expect("the node should start");
+    let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
     SteppedNodeFixture { node, connection, clock }
 }
 
@@ -58,13 +58,16 @@ fn copy_dir(disk: &FaultyMemDisk, from: &str, to: &str) {
 
 /// Copies a directory and its files to another disk.
 fn copy_dir_to_disk(disk: &FaultyMemDisk, from: &str, other: &FaultyMemDisk, to: &str) {
-    other.create_dir(Path::new(to)).expect("a folder");
-    for entry in disk.list(Path::new(from)).expect("a list") {
-        let bytes = disk.read(&Path::new(from).join(&entry.name)).expect("a read").expect("a file");
-        let file = other.open(&Path::new(to).join(&entry.name), OpenMode::Truncate).expect("a file");
-        file.write_all_at(&[&bytes], 0).expect("a write");
+    other.create_dir(Path::new(to)).expect("the directory should be created");
+    for entry in disk.list(Path::new(from)).expect("the directory should be listed") {
+        let bytes = disk
+            .read(&Path::new(from).join(&entry.name))
+            .expect("the read should succeed")
+            .expect("the file should exist");
+        let file = other.open(&Path::new(to).join(&entry.name), OpenMode::Truncate).expect("the file should exist");
+        file.write_all_at(&[&bytes], 0).expect("the write should succeed");
     }
-    other.sync_filesystem(Path::new("/")).expect("a sync");
+    other.sync_filesystem(Path::new("/")).expect("the sync should succeed");
 }
 
 /// Creates a topic with four partitions across two log directories, each with five acknowledged records. Also returns
@@ -106,12 +109,20 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
         // On the second start without the directory, only the metadata refers to it.
         for _ in 0..2 {
             let mut fixture = start_seeded(&disk, &["/d1"], 6);
-            assert_eq!(fixture.produce("t", 4, -1), expected, "not made anew: told before {controller_was_notified}");
+            assert_eq!(
+                fixture.produce("t", 4, -1),
+                expected,
+                "lost partitions should not be re-created (controller notified: {controller_was_notified})"
+            );
             assert_eq!(fixture.offset_ranges("t").len(), 2);
             let offline: Vec<bool> = offline_replicas(&mut fixture).iter().map(|count| *count == 1).collect();
             assert_eq!(offline, in_second);
             fixture.create("another", 2);
-            assert_eq!(fixture.produce("another", 2, -1), [0, 0], "new partitions are made in the dir that is left");
+            assert_eq!(
+                fixture.produce("another", 2, -1),
+                [0, 0],
+                "new partitions should be created in the remaining log dir"
+            );
             fixture.delete("another");
             drop(fixture);
             disk = disk.crash();
@@ -143,9 +154,12 @@ async fn topic_in_omitted_log_dir_can_be_deleted_and_recreated() {
         let disk = disk.crash();
         let fixture = start(&disk, &order);
         assert_eq!(fixture.offset_ranges("t"), [(0, 1); 4], "{order:?}");
-        let strays =
-            disk.names(Path::new("/d2")).expect("a list").into_iter().filter(|(name, _)| name.ends_with("-stray"));
-        assert_eq!(strays.count(), 2, "what the older topic had in the second dir is put aside");
+        let strays = disk
+            .names(Path::new("/d2"))
+            .expect("the directory should be listed")
+            .into_iter()
+            .filter(|(name, _)| name.ends_with("-stray"));
+        assert_eq!(strays.count(), 2, "the old topic's partitions in the second log dir should be marked stray");
         assert!(partitions_in_dir(&disk, "/d1", 4).iter().all(|exists| *exists), "{in_second:?}");
     }
 }
@@ -184,7 +198,7 @@ async fn same_named_directories_are_resolved_by_topic_id() {
     fixture.create("t", 1);
     assert!(
         dir_exists(&disk, "/d1/t-0") && dir_exists(&disk, "/d2/t-0"),
-        "the older topic's folder could not be renamed"
+        "the old topic's directory should remain after the failed rename"
     );
     (0..3).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
     drop(fixture);
@@ -202,16 +216,16 @@ async fn duplicate_partition_directories_fail_startup_without_changes() {
     let (fixture, in_second) = start_with_four_partitions(&disk);
     let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
-    node.stop().expect("a clean stop");
-    let index = in_second.iter().position(|second| !second).expect("one in the first dir");
+    node.stop().expect("the node should stop cleanly");
+    let index = in_second.iter().position(|second| !second).expect("a partition should be in the first log dir");
     copy_dir(&disk, &format!("/d1/t-{index}"), &format!("/d2/t-{index}"));
     let clock = Arc::new(ManualClock::default());
     let result = SteppedNode::start(config(&["/d1", "/d2"], &[]), &environment(Arc::new(disk.clone()), &clock));
     let reason = result.err().expect("refused").to_string();
     assert!(reason.contains(&format!("/d1/t-{index} and /d2/t-{index}")), "{reason}");
-    let marker = |dir: &str| disk.read(&Path::new(dir).join(".kafka_cleanshutdown")).expect("a read");
-    assert!(marker("/d1").is_some() && marker("/d2").is_some(), "the next start needs no recovery");
-    disk.remove_dir_all(Path::new(&format!("/d2/t-{index}"))).expect("the operator's choice");
+    let marker = |dir: &str| disk.read(&Path::new(dir).join(".kafka_cleanshutdown")).expect("the read should succeed");
+    assert!(marker("/d1").is_some() && marker("/d2").is_some(), "the next start should not need recovery");
+    disk.remove_dir_all(Path::new(&format!("/d2/t-{index}"))).expect("the duplicate directory should be removed");
     assert_eq!(start(&disk, &["/d1", "/d2"]).offset_ranges("t"), [(0, 5); 4]);
 }
 
@@ -224,9 +238,9 @@ async fn manually_moved_partition_is_found_and_metadata_is_updated() {
     let disk = disk.crash();
     for (index, _) in in_second.iter().enumerate().filter(|(_, second)| **second) {
         copy_dir(&disk, &format!("/d2/t-{index}"), &format!("/d1/t-{index}"));
-        disk.remove_dir_all(Path::new(&format!("/d2/t-{index}"))).expect("a removal");
+        disk.remove_dir_all(Path::new(&format!("/d2/t-{index}"))).expect("the directory should be removed");
     }
-    disk.sync_filesystem(Path::new("/")).expect("a sync");
+    disk.sync_filesystem(Path::new("/")).expect("the sync should succeed");
     drop(start(&disk, &["/d1", "/d2"]));
     let disk = disk.crash();
     let mut fixture = start(&disk, &["/d1"]);
@@ -241,8 +255,8 @@ async fn reformatted_log_dir_does_not_recreate_its_partitions() {
     fixture.wait(2_000);
     drop(fixture);
     let disk = disk.crash();
-    disk.remove_dir_all(Path::new("/d2")).expect("a removal");
-    disk.create_dir(Path::new("/d2")).expect("a folder");
+    disk.remove_dir_all(Path::new("/d2")).expect("the directory should be removed");
+    disk.create_dir(Path::new("/d2")).expect("the directory should be created");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(Uuid(1 << 100)) };
     meta.store(&disk, Path::new("/d2")).expect("meta.properties");
     let mut fixture = start(&disk, &["/d1", "/d2"]);
@@ -262,7 +276,7 @@ async fn failed_rename_of_deleted_partition_takes_log_dir_offline() {
     fixture.commit();
     assert_eq!(fixture.produce("z", 1, -1), [STORAGE_ERROR]);
     assert_eq!(fixture.produce("y", 1, -1), [0]);
-    assert_eq!(fixture.node.failed(), None, "one of two log dirs is left");
+    assert_eq!(fixture.node.failed(), None, "the node should keep running on the remaining log dir");
     fixture.create("t", 1);
     assert!(dir_exists(&disk, "/d1/t-0"));
 }
@@ -278,8 +292,11 @@ async fn directory_blocking_a_new_partition_is_marked_stray() {
     fixture.create("t", 1);
     assert_eq!(fixture.produce("t", 1, -1), [0]);
     assert_eq!(fixture.offset_ranges("t"), [(0, 1)]);
-    let names = disk.names(Path::new("/d1")).expect("a list");
-    let stray = names.iter().find(|(name, _)| name.starts_with("t-0.") && name.ends_with("-stray")).expect("put aside");
+    let names = disk.names(Path::new("/d1")).expect("the directory should be listed");
+    let stray = names
+        .iter()
+        .find(|(name, _)| name.starts_with("t-0.") && name.ends_with("-stray"))
+        .expect("the directory should be marked stray");
     let log = Path::new("/d1").join(&stray.0).join("00000000000000000000.log");
     assert_eq!(disk.file_len(&log).ok(), disk.file_len(Path::new("/d1/x-0/00000000000000000000.log")).ok());
 }
@@ -308,7 +325,10 @@ async fn failed_partition_creation_takes_log_dir_offline() {
     assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
     assert_eq!(fixture.produce("x", 1, -1), [0]);
     ["y", "z"].iter().for_each(|topic| fixture.create(topic, 1));
-    assert!(dir_exists(&disk, "/d1/y-0") && dir_exists(&disk, "/d1/z-0"), "the second log dir gets nothing more");
+    assert!(
+        dir_exists(&disk, "/d1/y-0") && dir_exists(&disk, "/d1/z-0"),
+        "the second log dir should get no new partitions"
+    );
 }
 
 #[tokio::test]
@@ -322,7 +342,11 @@ async fn uncreated_partition_is_created_when_its_log_dir_returns() {
     let mut disk = disk.crash();
     for _ in 0..2 {
         let mut fixture = start_seeded(&disk, &["/d1"], 6);
-        assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR], "its log dir was chosen when it was decided");
+        assert_eq!(
+            fixture.produce("t", 1, -1),
+            [STORAGE_ERROR],
+            "the partition should stay assigned to the log dir chosen at creation"
+        );
         drop(fixture);
         disk = disk.crash();
     }
@@ -347,7 +371,7 @@ async fn uncreated_partition_is_not_lost_after_a_leader_epoch_bump() {
     let in_second = partitions_in_dir(&disk, "/d2", 2);
     for (index, is_second) in in_second.iter().enumerate() {
         let dir = format!("/d{}/t-{index}", 1 + usize::from(*is_second));
-        disk.remove_dir_all(Path::new(&dir)).expect("a removal");
+        disk.remove_dir_all(Path::new(&dir)).expect("the directory should be removed");
     }
     let mut fixture = start_seeded(&disk, &["/d1"], 7);
     let expected: Vec<i16> = in_second.iter().map(|is_second| if *is_second { STORAGE_ERROR } else { 0 }).collect();
@@ -383,7 +407,7 @@ async fn concurrently_created_partitions_are_spread_over_log_dirs() {
     let pending: Vec<_> = ["t", "x"].iter().map(|topic| fixture.start_create_topic(topic, 1)).collect();
     fixture.commit();
     let in_first = ["/d1/t-0", "/d1/x-0"].map(|dir| dir_exists(&disk, dir));
-    assert_ne!(in_first[0], in_first[1], "the first is counted before it is made");
+    assert_ne!(in_first[0], in_first[1], "placement should count the first partition before its directory exists");
     assert!(dir_exists(&disk, "/d2/t-0") != dir_exists(&disk, "/d2/x-0"));
     drop(pending);
 }
@@ -417,11 +441,15 @@ fn disk_with_unassigned_partitions() -> FaultyMemDisk {
 async fn unassigned_partition_is_not_created_while_a_log_dir_is_missing() {
     let disk = disk_with_unassigned_partitions();
     let mut fixture = start(&disk, &["/d1", "/d2"]);
-    assert_eq!(fixture.produce("t", 2, -1), [0; 2], "with all of them here it is made, as in Kafka");
+    assert_eq!(
+        fixture.produce("t", 2, -1),
+        [0; 2],
+        "with all log dirs present the partitions should be created, as in Kafka"
+    );
     let filled = disk.crash();
     drop(fixture);
     let in_second = partitions_in_dir(&filled, "/d2", 2);
-    let second = in_second.iter().position(|second| *second).expect("one in the second dir");
+    let second = in_second.iter().position(|second| *second).expect("a partition should be in the second log dir");
     for has_dir in [false, true] {
         let mut disk = disk_with_unassigned_partitions();
         if has_dir {
@@ -430,14 +458,22 @@ async fn unassigned_partition_is_not_created_while_a_log_dir_is_missing() {
         }
         for _ in 0..2 {
             let mut fixture = start(&disk, &["/d1"]);
-            assert_eq!(fixture.produce("t", 2, -1), [STORAGE_ERROR; 2], "either may be in the missing dir");
+            assert_eq!(
+                fixture.produce("t", 2, -1),
+                [STORAGE_ERROR; 2],
+                "either partition may be in the missing log dir"
+            );
             drop(fixture);
             disk = disk.crash();
         }
         let mut fixture = start(&disk, &["/d1", "/d2"]);
         let is_found = |at| has_dir && at == second;
         let expected: Vec<i16> = (0..2).map(|at| if is_found(at) { 0 } else { STORAGE_ERROR }).collect();
-        assert_eq!(fixture.produce("t", 2, -1), expected, "nobody knows any more which log dirs there were");
+        assert_eq!(
+            fixture.produce("t", 2, -1),
+            expected,
+            "unassigned partitions should not be created once the original log dirs are unknown"
+        );
         assert_eq!(fixture.offset_ranges("t"), if has_dir { vec![(0, 2)] } else { Vec::new() });
     }
 }

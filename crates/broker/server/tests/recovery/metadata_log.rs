@@ -22,7 +22,7 @@ fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNode
     let more = [&FREQUENT_SNAPSHOTS[..], retention].concat();
     let environment = environment(Arc::new(disk.clone()), &clock);
     let mut node = SteppedNode::start(config(&["/d1"], &more), &environment).map_err(|error| error.to_string())?;
-    let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
+    let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
     Ok(SteppedNodeFixture { node, connection, clock })
 }
 
@@ -30,7 +30,7 @@ fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNode
 fn disk_with_all_topics(retention: &[(&str, &str)]) -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut fixture = start(&disk, retention).expect("the node starts");
+    let mut fixture = start(&disk, retention).expect("the node should start");
     for topic in 0..TOPICS {
         fixture.create(&format!("t{topic}"), 1);
         fixture.wait(CREATE_INTERVAL_MS);
@@ -42,7 +42,7 @@ fn disk_with_all_topics(retention: &[(&str, &str)]) -> FaultyMemDisk {
 /// Returns the segment base offsets, the snapshot end offsets, and their total size in bytes.
 fn retained_files(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
     let (mut segments, mut snapshots, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (name, _) in disk.names(Path::new(METADATA_LOG_DIR)).expect("a list") {
+    for (name, _) in disk.names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
         let snapshot = SnapshotId::parse(&name).filter(|id| *id != SnapshotId::BOOTSTRAP);
         if let Some((base, "log")) = parse_file_name(&name) {
             segments.push(base.0);
@@ -51,7 +51,7 @@ fn retained_files(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
         } else {
             continue;
         }
-        bytes += disk.file_len(&Path::new(METADATA_LOG_DIR).join(name)).expect("a length");
+        bytes += disk.file_len(&Path::new(METADATA_LOG_DIR).join(name)).expect("the file length should be readable");
     }
     segments.sort_unstable();
     snapshots.sort_unstable();
@@ -59,7 +59,7 @@ fn retained_files(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
 }
 
 fn assert_all_topics(disk: &FaultyMemDisk, retention: &[(&str, &str)]) {
-    let fixture = start(disk, retention).expect("the node starts");
+    let fixture = start(disk, retention).expect("the node should start");
     (0..TOPICS).for_each(|topic| assert_eq!(fixture.offset_ranges(&format!("t{topic}")), [(0, 0)], "t{topic}"));
 }
 
@@ -98,13 +98,16 @@ async fn size_retention_deletes_data_covered_by_newer_snapshots() {
 async fn missing_snapshot_for_trimmed_log_prevents_startup() {
     let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
     let disk = disk_with_all_topics(&ten_seconds);
-    for (name, _) in disk.names(Path::new(METADATA_LOG_DIR)).expect("a list") {
+    for (name, _) in disk.names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
         if SnapshotId::parse(&name).is_some_and(|id| id != SnapshotId::BOOTSTRAP) {
-            disk.remove_file(&Path::new(METADATA_LOG_DIR).join(name)).expect("a removal");
+            disk.remove_file(&Path::new(METADATA_LOG_DIR).join(name)).expect("the file should be removed");
         }
     }
-    let reason = start(&disk, &ten_seconds).err().expect("topics would be gone");
-    assert!(reason.contains("no snapshot holds") && reason.contains("put the .checkpoint files back"), "{reason}");
+    let reason = start(&disk, &ten_seconds).err().expect("the node should refuse to start without the snapshots");
+    assert!(
+        reason.contains("earlier records are missing") && reason.contains("restore the .checkpoint files"),
+        "{reason}"
+    );
 }
 
 /// Each start registers the controller's endpoints, as in Kafka (KIP-919).
@@ -116,15 +119,19 @@ async fn each_start_registers_the_controller() {
     for start_count in 1..=2 {
         let environment =
             Environment { seed: start_count as u64, ..environment(Arc::new(disk.clone()), &Arc::default()) };
-        drop(SteppedNode::start(config(&["/d1"], &[]), &environment).expect("the node starts"));
-        let log =
-            disk.read(&Path::new(METADATA_LOG_DIR).join("00000000000000000000.log")).expect("a read").expect("a log");
+        drop(SteppedNode::start(config(&["/d1"], &[]), &environment).expect("the node should start"));
+        let log = disk
+            .read(&Path::new(METADATA_LOG_DIR).join("00000000000000000000.log"))
+            .expect("the read should succeed")
+            .expect("the segment should exist");
         let mut scratch = Vec::new();
         incarnations.clear();
-        for batch in Batches::new(&log).map(|batch| batch.expect("a batch")).filter(|batch| !batch.header.is_control())
+        for batch in Batches::new(&log)
+            .map(|batch| batch.expect("the batch should decode"))
+            .filter(|batch| !batch.header.is_control())
         {
             for record in batch.records(&mut scratch, 1 << 20).expect("records") {
-                let frame = record.expect("a record").value.expect("a value");
+                let frame = record.expect("the record should decode").value.expect("the record should have a value");
                 if let Ok((MetadataRecord::RegisterController(registration), 0)) = MetadataRecord::decode_frame(frame) {
                     assert_eq!(
                         (registration.controller_id, registration.end_points[0].name.as_ref()),

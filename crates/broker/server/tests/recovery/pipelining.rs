@@ -24,7 +24,7 @@ fn setup(disk: &FaultyMemDisk) -> SteppedNodeFixture {
 }
 
 fn segment_bytes(disk: &FaultyMemDisk) -> u64 {
-    disk.file_len(Path::new("/d1/t-0/00000000000000000000.log")).expect("the segment is there")
+    disk.file_len(Path::new("/d1/t-0/00000000000000000000.log")).expect("the segment should exist")
 }
 
 /// Sends a batch like the first one, and polls its response once as a connection would.
@@ -34,7 +34,7 @@ fn send(fixture: &mut SteppedNodeFixture, is_followed: bool) -> Reply {
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: 1, topic_data: vec![topic], ..ProduceRequest::default() };
-    let frame = encode_request(ProduceRequest::KEY, VERSION, 7, None, &request).expect("a request");
+    let frame = encode_request(ProduceRequest::KEY, VERSION, 7, None, &request).expect("the request should encode");
     fixture.connection.set_pipelined(is_followed);
     let mut reply = fixture.connection.send_frame(&frame[4..]);
     if let Reply::Deferred(pending) = &mut reply {
@@ -48,14 +48,14 @@ fn poll_response(reply: Reply) -> (i16, i64) {
     let outgoing = match reply {
         Reply::Ready(outgoing) => outgoing,
         Reply::Deferred(mut pending) => match pending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(outgoing) => outgoing.expect("an answer"),
-            Poll::Pending => panic!("acks=1 waits for nothing"),
+            Poll::Ready(outgoing) => outgoing.expect("the request should get a response"),
+            Poll::Pending => panic!("an acks=1 response should not wait"),
         },
         other => panic!("{other:?}"),
     };
     let mut reader = Reader::new(&outgoing.bytes[4..]);
-    decode_response_header(&mut reader, ProduceRequest::KEY, VERSION).expect("a header");
-    let response = ProduceResponse::decode(&mut reader, VERSION).expect("a response");
+    decode_response_header(&mut reader, ProduceRequest::KEY, VERSION).expect("the response header should decode");
+    let response = ProduceResponse::decode(&mut reader, VERSION).expect("the response should decode");
     let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)
 }
@@ -66,7 +66,7 @@ async fn buffered_batch_is_written_before_ack_even_if_none_follows() {
     let mut fixture = setup(&disk);
     let batch_bytes = segment_bytes(&disk);
     let [first, second] = [(); 2].map(|()| send(&mut fixture, true));
-    assert_eq!(segment_bytes(&disk), batch_bytes, "both are buffered");
+    assert_eq!(segment_bytes(&disk), batch_bytes, "both batches should still be buffered");
     assert_eq!(poll_response(first), (0, 1));
     assert_eq!(segment_bytes(&disk), 3 * batch_bytes);
     assert_eq!(poll_response(second), (0, 2));

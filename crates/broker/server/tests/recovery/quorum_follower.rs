@@ -39,7 +39,7 @@ struct Leader {
 fn batch(epoch: i32, from: i64, to: i64) -> Vec<u8> {
     let (base_offset, leader_epoch) = (Offset(from), LeaderEpoch(epoch));
     let mut batch = BatchBuilder::new(BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() });
-    let value = MetadataRecord::from(NoOpRecord::default()).encode_frame(0).expect("a record");
+    let value = MetadataRecord::from(NoOpRecord::default()).encode_frame(0).expect("the record should encode");
     for _ in from..to {
         batch.append(&NewRecord { value: Some(&value), ..NewRecord::default() });
     }
@@ -49,18 +49,18 @@ fn batch(epoch: i32, from: i64, to: i64) -> Vec<u8> {
 impl Leader {
     /// Replaces the log with batches given as (epoch, start offset, end offset).
     fn write(&self, batches: &[(i32, i64, i64)], high_watermark: i64) {
-        *self.log.lock().expect("the log") =
+        *self.log.lock().expect("the lock should not be poisoned") =
             batches.iter().flat_map(|(epoch, from, to)| batch(*epoch, *from, *to)).collect();
         self.high_watermark.store(high_watermark, Ordering::Relaxed);
     }
 
     fn fetch(&self, request: &FetchRequest<'_>) -> fetched::FetchResponse<'static> {
-        let log = self.log.lock().expect("the log").clone();
+        let log = self.log.lock().expect("the lock should not be poisoned").clone();
         let fetch = &request.topics[0].partitions[0];
         let (epoch, offset) = (fetch.last_fetched_epoch, fetch.fetch_offset);
-        self.fetches.lock().expect("the fetches").push((epoch, offset));
-        let batches: Vec<_> = Batches::new(&log).map(|batch| batch.expect("a batch")).collect();
-        let newest = batches.last().expect("a log").header;
+        self.fetches.lock().expect("the lock should not be poisoned").push((epoch, offset));
+        let batches: Vec<_> = Batches::new(&log).map(|batch| batch.expect("the batch should decode")).collect();
+        let newest = batches.last().expect("the log should not be empty").header;
         let shared = batches.iter().rfind(|batch| batch.header.leader_epoch.0 <= epoch).map(|batch| batch.header);
         let shared = shared.map_or((0, 0), |header| (header.leader_epoch.0, header.next_offset().0));
         let is_known = fetch.current_leader_epoch == newest.leader_epoch.0;
@@ -82,8 +82,9 @@ impl Leader {
     }
 
     fn vote(&self) -> voted::VoteResponse<'static> {
-        let log = self.log.lock().expect("the log");
-        let newest = Batches::new(&log).last().expect("a log").expect("a batch").header;
+        let log = self.log.lock().expect("the lock should not be poisoned");
+        let newest =
+            Batches::new(&log).last().expect("the log should not be empty").expect("the batch should decode").header;
         let (leader_id, leader_epoch) = (LEADER, newest.leader_epoch.0);
         let partition = voted::PartitionData { leader_id, leader_epoch, ..Default::default() };
         let topic = voted::TopicData { partitions: vec![partition], ..Default::default() };
@@ -96,28 +97,30 @@ impl PeerTransport for Leader {
         let (mut reader, mut writer) = (Reader::new(&request.body), Writer::default());
         match request.key {
             ApiKey::Fetch => {
-                let fetch = FetchRequest::decode(&mut reader, request.version).expect("a fetch");
-                self.fetch(&fetch).encode(&mut writer, request.version).expect("a response");
+                let fetch =
+                    FetchRequest::decode(&mut reader, request.version).expect("the Fetch request should decode");
+                self.fetch(&fetch).encode(&mut writer, request.version).expect("the response should encode");
             }
             ApiKey::Vote => {
-                VoteRequest::decode(&mut reader, request.version).expect("a vote");
-                self.vote().encode(&mut writer, request.version).expect("a response");
+                VoteRequest::decode(&mut reader, request.version).expect("the Vote request should decode");
+                self.vote().encode(&mut writer, request.version).expect("the response should encode");
             }
             ApiKey::ControllerRegistration => {
                 let response = ControllerRegistrationResponse::default();
-                response.encode(&mut writer, request.version).expect("a response");
+                response.encode(&mut writer, request.version).expect("the response should encode");
             }
             ApiKey::BrokerRegistration => {
                 let response = BrokerRegistrationResponse { broker_epoch: 3, ..Default::default() };
-                response.encode(&mut writer, request.version).expect("a response");
+                response.encode(&mut writer, request.version).expect("the response should encode");
             }
             ApiKey::BrokerHeartbeat => {
-                let heartbeat = BrokerHeartbeatRequest::decode(&mut reader, request.version).expect("a heartbeat");
-                self.heartbeats.lock().expect("the heartbeats").push(heartbeat.want_shut_down);
+                let heartbeat =
+                    BrokerHeartbeatRequest::decode(&mut reader, request.version).expect("the heartbeat should decode");
+                self.heartbeats.lock().expect("the lock should not be poisoned").push(heartbeat.want_shut_down);
                 let (is_fenced, should_shut_down) = (heartbeat.want_shut_down, heartbeat.want_shut_down);
                 let response =
                     BrokerHeartbeatResponse { is_caught_up: true, is_fenced, should_shut_down, ..Default::default() };
-                response.encode(&mut writer, request.version).expect("a response");
+                response.encode(&mut writer, request.version).expect("the response should encode");
             }
             _ => return on_response(Err(PeerError::TimedOut)),
         }
@@ -138,13 +141,14 @@ impl PeerTransport for AlwaysGrantingVoters {
         if request.key != ApiKey::Vote {
             return on_response(Err(PeerError::TimedOut));
         }
-        let vote = VoteRequest::decode(&mut Reader::new(&request.body), request.version).expect("a vote");
+        let vote = VoteRequest::decode(&mut Reader::new(&request.body), request.version)
+            .expect("the Vote request should decode");
         let leader_epoch = vote.topics[0].partitions[0].replica_epoch;
         let partition = voted::PartitionData { leader_id: -1, leader_epoch, vote_granted: true, ..Default::default() };
         let topic = voted::TopicData { partitions: vec![partition], ..Default::default() };
         let mut writer = Writer::default();
         let response = voted::VoteResponse { topics: vec![topic], ..Default::default() };
-        response.encode(&mut writer, request.version).expect("a response");
+        response.encode(&mut writer, request.version).expect("the response should encode");
         on_response(Ok(writer.buf.into()));
     }
 
@@ -168,14 +172,14 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<impl PeerTransport + 'static>, clock
     }
     let connections = PeerConnections::from_single_transport(&(Arc::clone(leader) as Arc<dyn PeerTransport>));
     let environment = Environment { peer_connections: Some(connections), ..environment(Arc::new(disk.clone()), clock) };
-    let config = NodeConfig::from_properties(&properties).expect("a sound configuration").config;
-    SteppedNode::start(config, &environment).expect("the node starts")
+    let config = NodeConfig::from_properties(&properties).expect("the configuration should be valid").config;
+    SteppedNode::start(config, &environment).expect("the node should start")
 }
 
 /// Runs the quorum and syncs its log until the node fetches at `offset`. Returns that fetch's last fetched epoch.
 fn run_until_fetch_at(node: &mut SteppedNode, leader: &Leader, clock: &ManualClock, offset: i64) -> i32 {
     for _ in 0..2_000 {
-        let fetch = leader.fetches.lock().expect("the fetches").last().copied();
+        let fetch = leader.fetches.lock().expect("the lock should not be poisoned").last().copied();
         if let Some((epoch, _)) = fetch.filter(|(_, at)| *at == offset) {
             return epoch;
         }
@@ -186,16 +190,19 @@ fn run_until_fetch_at(node: &mut SteppedNode, leader: &Leader, clock: &ManualClo
             node.finish_commit(0);
         }
     }
-    panic!("the node does not get to offset {offset}: {:?}", leader.fetches.lock().expect("the fetches").last());
+    panic!(
+        "the node did not reach offset {offset}: {:?}",
+        leader.fetches.lock().expect("the lock should not be poisoned").last()
+    );
 }
 
 /// Returns a disk with a formatted log directory for node 1.
 fn formatted_disk() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
-    disk.create_dir(Path::new("/d1")).expect("a folder");
+    disk.create_dir(Path::new("/d1")).expect("the directory should be created");
     let levels = [raft_runtime::feature_level("metadata.version", 33)];
     raft_runtime::write_bootstrap(&disk, Path::new("/d1"), Timestamp(1_790_000_000_000), &levels, None)
-        .expect("a snapshot");
+        .expect("the bootstrap snapshot should be written");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id(0)) };
     meta.store(&disk, Path::new("/d1")).expect("meta.properties");
     disk
@@ -217,13 +224,13 @@ async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
         });
         steps.count()
     };
-    assert!(live(&mut node, &SteppedNode::is_ready) < 500, "it serves");
+    assert!(live(&mut node, &SteppedNode::is_ready) < 500, "the node should become ready");
     node.leave();
-    assert!(live(&mut node, &SteppedNode::can_stop) < 500, "the controller lets it go");
-    let heartbeat_count = leader.heartbeats.lock().expect("the heartbeats").len();
+    assert!(live(&mut node, &SteppedNode::can_stop) < 500, "the controller should allow the shutdown");
+    let heartbeat_count = leader.heartbeats.lock().expect("the lock should not be poisoned").len();
     live(&mut node, &|_| false);
-    let heartbeats = leader.heartbeats.lock().expect("the heartbeats");
-    assert_eq!(heartbeats[heartbeat_count..], [false; 0], "each of them lets it serve again");
+    let heartbeats = leader.heartbeats.lock().expect("the lock should not be poisoned");
+    assert_eq!(heartbeats[heartbeat_count..], [false; 0], "another heartbeat could unfence the broker");
     assert_eq!(heartbeats.last(), Some(&true));
 }
 
@@ -242,9 +249,9 @@ async fn voter_keeps_epochs_of_records_fetched_after_truncation() {
     assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 12), 3);
     drop(node);
     let disk = disk.crash();
-    leader.fetches.lock().expect("the fetches").clear();
+    leader.fetches.lock().expect("the lock should not be poisoned").clear();
     let mut node = start(&disk, &leader, &clock);
-    assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 12), 3, "its last record is of epoch 3");
+    assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 12), 3, "the last record should have epoch 3");
 }
 
 /// A leader that writes its own records after resigning treats them as fetched, and applies them twice.

@@ -205,7 +205,7 @@ mod tests {
     fn completion_preserves_typed_letter_case() {
         let mut catalog = Catalog::new(|| 0);
         let rides = "CREATE STREAM rides (city STRING, km INT) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'JSON')";
-        catalog.execute(rides).expect("a stream");
+        catalog.execute(rides).expect("the stream should be created");
         let words = CompletionWords::from_catalog(&catalog);
         for (text, start, expected) in [
             ("SEL", 0, vec!["SELECT"]),

@@ -52,9 +52,10 @@ const COMMAND_CONFIG_HINT: &str = "put TLS and authentication settings in a file
      options";
 const TOPIC_PATTERN_HINT: &str = "pass the pattern in place of the topic name: `thalweg consume 'rides.*'`";
 const ZOOKEEPER_HINT: &str =
-    "Kafka has no ZooKeeper since 4.0: give a broker, `thalweg topic list --bootstrap HOST:PORT`";
+    "ZooKeeper was removed in Kafka 4.0; specify a broker instead: `thalweg topic list --bootstrap HOST:PORT`";
 const GROUP_DESCRIBE_HINT: &str = "`thalweg group describe` shows members, offsets and state together";
-const ENTITY: &str = "say whose: `thalweg config get --topic NAME`, or --broker ID, --group NAME, --broker-loggers ID";
+const ENTITY: &str =
+    "specify the resource: `thalweg config get --topic NAME`, or --broker ID, --group NAME, --broker-loggers ID";
 const HEALTH_HINT: &str = "`thalweg cluster health` lists every unhealthy partition and the cause";
 const KEY_SEPARATOR_HINT: &str = "`thalweg produce TOPIC --key-separator :` splits a line into key and value";
 const ACL_HINT: &str = "`thalweg acl` manages permissions, and `thalweg quota` manages quotas";

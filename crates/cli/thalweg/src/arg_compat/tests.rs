@@ -87,7 +87,11 @@ fn known_mistakes_produce_a_hint() {
         let sentence = hint_for(line).unwrap_or_default();
         assert!(sentence.contains(right), "{line}: {sentence}");
     }
-    assert_eq!(hint_for("thalweg topic list --nonsense"), None, "clap says what is wrong");
+    assert_eq!(
+        hint_for("thalweg topic list --nonsense"),
+        None,
+        "unknown options should be left to clap's error message"
+    );
 }
 
 /// Every mistake in the table is rejected, and every suggested command exists.
@@ -138,7 +142,7 @@ fn check_command(line: &str) {
 /// Returns the guide's page about Kafka's tools.
 fn page() -> String {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/book/from-kafka-tools.md");
-    std::fs::read_to_string(path).expect("the page is there")
+    std::fs::read_to_string(path).expect("the page should exist")
 }
 
 #[test]
@@ -150,7 +154,7 @@ fn commands_in_kafka_tools_page_parse() {
     ours.for_each(|command| check_command(command));
     for (tool, _) in TOOL_EQUIVALENTS.iter().filter(|(tool, _)| tool.starts_with("kafka-")) {
         let is_match = |command: &&str| command.split(' ').next() == Some(tool);
-        assert!(quoted.iter().any(is_match), "{tool} is not in the page");
+        assert!(quoted.iter().any(is_match), "{tool} is missing from the page");
     }
 }
 

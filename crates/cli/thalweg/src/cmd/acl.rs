@@ -186,7 +186,9 @@ async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<()
     let acls: Vec<Acl> = acls.into_iter().collect();
     admin.create_acls(&acls).await?;
     if acls.iter().any(Acl::has_unmatchable_host) {
-        eprintln!("thalweg: {host} is no address: brokers do not resolve host names, so this ACL matches no client");
+        eprintln!(
+            "thalweg: {host} is not an IP address: brokers do not resolve host names, so this ACL matches no client"
+        );
     }
     match connection.output {
         Format::Json => output::json(&json!({ "added": acls.len() })),
@@ -223,7 +225,7 @@ async fn remove(
             let all = ResourceType::ALL.iter().map(|kind| Filter { resource_type: Some(*kind), ..of_user.clone() });
             let on: Vec<Filter> = if resources.is_empty() { all.collect() } else { resources.iter().map(on).collect() };
             for filter in on {
-                let kind = filter.resource_type.expect("every filter has a resource type");
+                let kind = filter.resource_type.expect("every filter should have a resource type");
                 let operations = permissions.iter().flat_map(|permission_arg| permission_arg.operations_for(kind));
                 filters.extend(operations.map(|operation| Filter { operation: Some(operation), ..filter.clone() }));
             }
@@ -266,7 +268,7 @@ fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], fo
         rows.entry((principal, resource_type, name, pattern, permission, host)).or_default().insert(operation);
     }
     if rows.is_empty() {
-        output::print_empty_notice(format, "there is no such ACL");
+        output::print_empty_notice(format, "no matching ACLs");
         return Ok(());
     }
     let formatted =

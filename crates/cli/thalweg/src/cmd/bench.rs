@@ -131,8 +131,5 @@ fn print_result(result: &BenchResult, format: Format) -> Result<(), Failure> {
     ))?;
     let shares: Vec<String> =
         quantiles.iter().map(|(name, quantile)| format!("{name} {:.2}", millis(*quantile))).collect();
-    output::print_line(format_args!(
-        "{latency_label} in ms: {}, mean {mean:.2}, longest {longest:.2}",
-        shares.join(", ")
-    ))
+    output::print_line(format_args!("{latency_label} in ms: {}, mean {mean:.2}, max {longest:.2}", shares.join(", ")))
 }

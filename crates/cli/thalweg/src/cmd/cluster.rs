@@ -235,7 +235,7 @@ async fn unregister(admin: &Admin, broker: i32, format: Format) -> Result<(), Fa
     admin.unregister_broker(broker).await?;
     match format {
         Format::Json => output::json(&json!({"broker": broker, "unregistered": true})),
-        Format::Text => output::print_line(format_args!("broker {broker} is not part of the cluster any more")),
+        Format::Text => output::print_line(format_args!("unregistered broker {broker}")),
     }
 }
 

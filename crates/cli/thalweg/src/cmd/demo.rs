@@ -108,7 +108,7 @@ pub(crate) fn run(command: &DemoArgs) -> Result<(), Failure> {
 fn run_single_node(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let node = start_node(command, data)?;
     let bootstrap = node.bound_addr().to_string();
-    print_line(format_args!("a node serves at {bootstrap}\n"))?;
+    print_line(format_args!("a node is running at {bootstrap}\n"))?;
     let plan = plan(command, &bootstrap);
     let job = async { run_on_thread("demo", move || run_scenarios(&plan))?.await.map_err(nodes::internal_error)? };
     let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
@@ -128,7 +128,7 @@ fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let store = data.join("store");
     let node = start_node_with(command, &data.join("node"), |properties| tiered::set_store(properties, &store))?;
     let bootstrap = node.bound_addr().to_string();
-    print_line(format_args!("a node serves at {bootstrap}, with tiered storage\n"))?;
+    print_line(format_args!("a node with tiered storage is running at {bootstrap}\n"))?;
     let plan = Plan { configs: tiered::TOPIC, ..plan(command, &bootstrap) };
     let job =
         async { run_on_thread("demo", move || tiered::run(&plan, &store))?.await.map_err(nodes::internal_error)? };
@@ -140,10 +140,10 @@ fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     }
     let at = if bootstrap == DEFAULT_ADDRESS { String::new() } else { format!(" -b {bootstrap}") };
     let (thalweg, topic) = (shell_command::current_exe_command(), shell_command::shell_quote(&command.topic));
-    print_line("\nIt serves on. Copy one of these into another terminal:")?;
+    print_line("\nThe node is still running. Try one of these in another terminal:")?;
     print_line(format_args!("  {thalweg} topic describe {topic}{at}"))?;
     print_line(format_args!("  {thalweg} consume {topic} --count 5 --print-key{at}"))?;
-    print_line("Ctrl-C ends it.")?;
+    print_line("Press Ctrl-C to stop.")?;
     super::server::serve(node, || {})
 }
 
@@ -159,7 +159,7 @@ fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
     };
     let local_address = node.as_ref().map(|node| node.bound_addr().to_string());
     let bootstrap = command.bootstrap.clone().or(local_address).unwrap_or_default();
-    print_line(format_args!("prices come from the topics of {bootstrap}; Ctrl-C ends it\n"))?;
+    print_line(format_args!("computing prices from the topics at {bootstrap}; press Ctrl-C to stop\n"))?;
     let flags = [("--sql", command.sql), ("--once", command.once)].into_iter().filter(|(_, is_set)| *is_set);
     let mut application = tokio::process::Command::new(&executable);
     application.arg("surge-demo").arg(&bootstrap).arg(&state).args(flags.map(|(flag, _)| flag)).kill_on_drop(true);
@@ -182,7 +182,7 @@ fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
 fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Failure> {
     let mut nodes = Nodes::start(count, data, super::storage::new_cluster_id()?, !command.once)?;
     let bootstrap = nodes.bootstrap();
-    print_line(format_args!("{count} nodes serve at {bootstrap}\n"))?;
+    print_line(format_args!("{count} nodes are running at {bootstrap}\n"))?;
     let plan = Plan { replicas: 3, ..plan(command, &bootstrap) };
     let report = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
@@ -227,14 +227,14 @@ fn run_remaining_scenarios(plan: &Plan, rides: Report) -> Result<DemoResults, Fa
 }
 
 fn print_next_steps(topic: &str, bootstrap: &str, console_url: &str) -> Result<(), Failure> {
-    print_line(format_args!("\nIt serves on. Its web page: {console_url}"))?;
-    print_line("Or copy one of these into another terminal:")?;
+    print_line(format_args!("\nThe cluster is still running. Web console: {console_url}"))?;
+    print_line("Or try one of these in another terminal:")?;
     let (thalweg, topic) = (shell_command::current_exe_command(), shell_command::shell_quote(topic));
     let at = if bootstrap == DEFAULT_ADDRESS { String::new() } else { format!(" -b {bootstrap}") };
     print_line(format_args!("  {thalweg} group describe {topic}-pricing --why{at}"))?;
     print_line(format_args!("  {thalweg} consume {topic} --count 5 --print-key{at}"))?;
     print_line(format_args!("  echo hello | {thalweg} produce greetings{at}"))?;
-    print_line("Ctrl-C ends it.")
+    print_line("Press Ctrl-C to stop.")
 }
 
 fn start_node(command: &DemoArgs, data: &Path) -> Result<Node, Failure> {
@@ -276,7 +276,9 @@ impl DemoDataDir {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
                     let path = path.display();
-                    return Err(Failure::msg(format!("cannot create {path}: {error}; specify a folder with --data")));
+                    return Err(Failure::msg(format!(
+                        "cannot create {path}: {error}; specify a directory with --data"
+                    )));
                 }
             }
         }
@@ -312,9 +314,9 @@ fn plan(command: &DemoArgs, bootstrap: &str) -> Plan {
 /// Creates the bar that counts sent events. It is drawn only if standard error is a terminal.
 fn progress_bar(records: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg:<22} {wide_bar} {human_pos}/{human_len} rides  {elapsed}");
-    let bar = ProgressBar::new(records).with_style(style.expect("the template is valid"));
+    let bar = ProgressBar::new(records).with_style(style.expect("the template should be valid"));
     bar.enable_steady_tick(std::time::Duration::from_millis(200));
-    bar.with_message("sending and checking").with_finish(indicatif::ProgressFinish::AndClear)
+    bar.with_message("sending and verifying").with_finish(indicatif::ProgressFinish::AndClear)
 }
 
 /// Prints the results, one line each.
@@ -327,14 +329,14 @@ fn print_results(
     report(
         "sent",
         format!(
-            "{} rides in {:.2} s: {} a second, {}/s",
+            "{} rides in {:.2} s: {} per second, {}/s",
             format_thousands(rides.records),
             rides.produce_seconds,
             format_thousands(per_second(rides.records, rides.produce_seconds)),
             size(per_second(rides.bytes, rides.produce_seconds))
         ),
     )?;
-    report("one ride", format!("{key}: {value}"))?;
+    report("sample", format!("{key}: {value}"))?;
     if let Some(NodeKillReport { node, events_before_kill, max_ack_gap }) = killed {
         let (events_before_kill, max_ack_gap) = (format_thousands(*events_before_kill), max_ack_gap.as_millis());
         report(
@@ -345,7 +347,7 @@ fn print_results(
         )?;
     }
     let read = format!("verified {} records in {:.2} s: all intact and in order", rides.records, rides.consume_seconds);
-    report("read", if killed.is_some() { read + ", and nothing is lost" } else { read })?;
+    report("read", if killed.is_some() { read + ", none lost" } else { read })?;
     report(
         "lag",
         format!("group {} has read half of them: {} remaining", group.name, format_thousands(group.lag.unsigned_abs())),
@@ -375,8 +377,8 @@ mod tests {
 
     #[test]
     fn temporary_directory_is_never_reused() {
-        let first = DemoDataDir::new(None).expect("a folder");
-        let second = DemoDataDir::new(None).expect("another folder");
+        let first = DemoDataDir::new(None).expect("the directory should be created");
+        let second = DemoDataDir::new(None).expect("a second directory should be created");
         assert_ne!(first.path, second.path);
         let (second_path, path) = (second.path.clone(), first.path.clone());
         drop(first);

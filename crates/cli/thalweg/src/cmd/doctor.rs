@@ -106,7 +106,7 @@ async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
         Finding::warning(
             format!("clock of node {}", quorum.leader_id),
             format!(
-                "it is {:.1} s {direction} this machine's clock, which skews record timestamps, lag and retention",
+                "{:.1} s {direction} this machine's clock, which skews record timestamps, lag and retention",
                 skew_ms.abs() as f64 / 1e3
             ),
             "synchronize both clocks with a time server, for example with chrony or systemd-timesyncd",
@@ -127,7 +127,7 @@ async fn check_disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
             let subject = format!("log dir {} of broker {}", dir.path, node.id);
             if let Some(error) = dir.error {
                 let fix = "check the node's log and the disk, fix the problem, and restart the node";
-                findings.push(Finding::error(subject, format!("it is offline: {error}"), fix));
+                findings.push(Finding::error(subject, format!("offline: {error}"), fix));
             } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < MIN_FREE_DISK_RATIO * dir.total_bytes as f64 {
                 findings.push(nearly_full(subject, dir.usable_bytes.unsigned_abs(), dir.total_bytes.unsigned_abs()));
             }
@@ -137,7 +137,7 @@ async fn check_disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
 }
 
 fn nearly_full(subject: String, free: u64, total: u64) -> Finding {
-    let cause = format!("{} of {} are free, and a full disk stops its producers", size(free), size(total));
+    let cause = format!("only {} of {} is free; produce requests fail when the disk is full", size(free), size(total));
     let fix = "find large topics with `thalweg topic describe`, then run `thalweg topic trim`, lower their retention, or \
          add a disk";
     Finding::warning(subject, cause, fix)
@@ -163,7 +163,7 @@ fn print_findings(findings: &[Finding], format: Format) -> Result<(), Failure> {
     }
     match (errors, findings.len()) {
         (0, 0) if format == Format::Text => output::print_line(
-            "nothing is wrong: addresses, brokers, partitions, clocks, disks, limits and configs are as they should be",
+            "no problems found: checked addresses, brokers, partitions, clocks, disks, limits and configs",
         ),
         (0, _) => Ok(()),
         (errors, all) => Err(Failure::msg(format!("{errors} errors and {} warnings", all - errors))),
@@ -188,6 +188,6 @@ mod tests {
     #[test]
     fn nearly_full_disk_uses_human_readable_sizes() {
         let finding = nearly_full("log dir /d of broker 1".to_owned(), 1 << 30, 100 << 30);
-        assert_eq!(finding.cause, "1.0 GiB of 100.0 GiB are free, and a full disk stops its producers");
+        assert_eq!(finding.cause, "only 1.0 GiB of 100.0 GiB is free; produce requests fail when the disk is full");
     }
 }

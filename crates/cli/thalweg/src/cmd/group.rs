@@ -140,7 +140,7 @@ async fn list(admin: &Admin, states: &[String], types: &[String], format: Format
     }
     if groups.is_empty() {
         let is_filtered = !states.is_empty() || !types.is_empty();
-        output::print_empty_notice(format, if is_filtered { "there is no such group" } else { NO_GROUPS_MESSAGE });
+        output::print_empty_notice(format, if is_filtered { "no matching groups" } else { NO_GROUPS_MESSAGE });
         return Ok(());
     }
     let known = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
@@ -199,7 +199,7 @@ async fn delete(admin: &Admin, groups: &[String], lenient: bool, format: Format)
         match (format, deleted) {
             (Format::Json, _) => output::json(&json!({"group": group, "deleted": deleted}))?,
             (Format::Text, true) => output::print_line(format_args!("deleted group {group}"))?,
-            (Format::Text, false) => output::print_line(format_args!("there is no group {group}"))?,
+            (Format::Text, false) => output::print_line(format_args!("group {group} does not exist"))?,
         }
     }
     Ok(())
@@ -208,7 +208,7 @@ async fn delete(admin: &Admin, groups: &[String], lenient: bool, format: Format)
 /// Converts a group coordinator error into an actionable message.
 fn explain_group_error(group: &str, error: client::Error) -> Failure {
     match error.code() {
-        Some(ErrorCode::GroupIdNotFound) => Failure::msg(format_args!("there is no group {group}")),
+        Some(ErrorCode::GroupIdNotFound) => Failure::msg(format_args!("group {group} does not exist")),
         Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => Failure::msg(format_args!(
             "group {group} has active members: stop them first, or wait for their sessions to expire"
         )),

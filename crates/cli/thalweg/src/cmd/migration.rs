@@ -37,8 +37,10 @@ pub(crate) struct MigrationArgs {
 }
 
 pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
-    let (format, target) =
-        (command.connection.output, if command.rollback { NodeImplementation::Kafka } else { NodeImplementation::Thalweg });
+    let (format, target) = (
+        command.connection.output,
+        if command.rollback { NodeImplementation::Kafka } else { NodeImplementation::Thalweg },
+    );
     let admin = Admin::new(command.connection.connect().await?);
     let mut inventory = ClusterInventory::collect(&admin).await?;
     let Some(mut next) = inventory.next(target).cloned() else { return print_completed(&inventory, target, format) };
@@ -97,7 +99,7 @@ fn print_instructions(next: &Member, target: NodeImplementation, format: Format)
         return output::json(&json!({"next": id, "address": address, "program": target.to_string()}));
     }
     output::print_line(format_args!("node {id} at {address} is next. On its machine:"))?;
-    output::print_line(format_args!("  1. stop {now}, and wait until it has ended: it hands over what it leads"))?;
+    output::print_line(format_args!("  1. stop {now} and wait for it to exit; it transfers its leaderships first"))?;
     output::print_line(match target {
         NodeImplementation::Thalweg => {
             "  2. thalweg server --config server.properties    # Kafka's own file, as the same user"

@@ -108,7 +108,9 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
         return Err(Failure::msg("the key separator is empty"));
     }
     if command.input == InputFormat::Json && (command.key_separator.is_some() || command.key.is_some()) {
-        return Err(Failure::msg("a record of --input json has a key of its own: leave --key and --key-separator out"));
+        return Err(Failure::msg(
+            "--key and --key-separator cannot be used with --input json, where each record has its own key",
+        ));
     }
     if command.input == InputFormat::Text && command.partition == Some(TargetPartition::FromInput) {
         return Err(Failure::msg("keeping each record's original partition requires --input json"));
@@ -362,7 +364,7 @@ mod tests {
                 true
             });
             assert_eq!(blocks.concat(), text);
-            let (last, others) = blocks.split_last().expect("a block");
+            let (last, others) = blocks.split_last().expect("there should be at least one block");
             assert!(others.iter().all(|block| block.ends_with(b"\n")));
             assert_eq!(*last, b"last without an end");
         }

@@ -66,7 +66,7 @@ impl QuotaEntityArgs {
 
 fn parse_name_number(text: &str) -> Result<(String, f64), String> {
     let (name, value) = parse_name_value(text)?;
-    let value = value.trim().parse().map_err(|_| format!("the value of `{text}` is no number"))?;
+    let value = value.trim().parse().map_err(|_| format!("the value in `{text}` is not a number"))?;
     Ok((name, value))
 }
 
@@ -123,5 +123,5 @@ async fn list(admin: &Admin, format: Format) -> Result<(), Failure> {
     let rows = quotas.iter().flat_map(|(entity, values)| {
         values.iter().map(|(name, value)| vec![format_entity(entity), name.clone(), value.to_string()])
     });
-    output::table(&["ENTITY", "QUOTA", "A SECOND"], &rows.collect::<Vec<_>>())
+    output::table(&["ENTITY", "QUOTA", "PER SECOND"], &rows.collect::<Vec<_>>())
 }

@@ -238,7 +238,7 @@ fn check(state: &State, source: &Source) -> Result<(), Failure> {
             let reasons: Vec<String> = conflict.readable_messages();
             let number = conflict.version.version;
             Err(Failure::msg(format!(
-                "{} demands {level}, and version {number} does not go with it:\n  {}",
+                "{} requires {level} compatibility, and the schema is incompatible with version {number}:\n  {}",
                 source.subject,
                 reasons.join("\n  ")
             )))

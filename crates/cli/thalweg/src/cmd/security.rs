@@ -65,7 +65,7 @@ fn run_init(init: &Init) -> Result<(), Failure> {
     if dir.join(authority::KEY).exists() {
         let name = dir.display();
         return Err(Failure::msg(format!(
-            "{name} has a certificate authority already: name another folder with --dir"
+            "{name} already contains a certificate authority: specify another directory with --dir"
         )));
     }
     let authority = CertificateAuthority::new()?;

@@ -178,7 +178,7 @@ pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
     ignore_sigquit()?;
     let environment = Environment { release_memory: cli_common::allocator::release_memory, ..Environment::real() };
     let node = Node::start(config, environment);
-    let node = node.map_err(|error| Failure::msg(format!("the node does not start: {error}")))?;
+    let node = node.map_err(|error| Failure::msg(format!("the node failed to start: {error}")))?;
     // A node that cannot authenticate to itself has no schema registry either.
     if let Ok((bootstrap, security)) = node.internal_client_config() {
         node.set_schema_source(Arc::new(RegisteredSchemas::new(Cluster { bootstrap, security })));
@@ -283,13 +283,13 @@ mod tests {
     #[test]
     fn single_node_listens_only_on_the_given_port() {
         let mut properties = single_node_config();
-        set_listen(&mut properties, "0.0.0.0:7000").expect("an address");
+        set_listen(&mut properties, "0.0.0.0:7000").expect("the address should be valid");
         assert_eq!(properties.get("listeners"), Some("PLAINTEXT://0.0.0.0:7000"));
         assert!(check_config(&properties, "test", |warning| panic!("{warning}")).is_err());
         properties.set("thalweg.insecure.listeners", "true");
         assert!(check_config(&properties, "test", |warning| panic!("{warning}")).is_ok());
         let mut properties = single_node_config();
-        set_listen(&mut properties, "[::1]:0").expect("an address");
+        set_listen(&mut properties, "[::1]:0").expect("the address should be valid");
         assert_eq!(properties.get("listeners"), Some("PLAINTEXT://[::1]:0"));
         assert!(set_listen(&mut properties, "nonsense").is_err());
     }
@@ -301,9 +301,9 @@ mod tests {
         for mut properties in [single_node_config(), Properties::parse(of_its_own)] {
             properties.set("thalweg.insecure.listeners", "true");
             for (listen, bind) in [("0.0.0.0:7000", "0.0.0.0"), ("[::]:7000", "::")] {
-                set_listen(&mut properties, listen).expect("an address");
-                let config = check_config(&properties, "test", |_| {}).expect("a configuration");
-                let listener = config.listener("PLAINTEXT").expect("a listener");
+                set_listen(&mut properties, listen).expect("the address should be valid");
+                let config = check_config(&properties, "test", |_| {}).expect("the configuration should be valid");
+                let listener = config.listener("PLAINTEXT").expect("the listener should exist");
                 assert_eq!((&*listener.bind.host, listener.bind.port), (bind, 7000));
                 // An empty host means the machine's host name.
                 assert_eq!((&*listener.advertised.host, listener.advertised.port), ("", 7000));
@@ -316,7 +316,7 @@ mod tests {
         let text =
             "process.roles=broker,controller\nlisteners=PLAINTEXT://a:1,CTL://b:2\ncontroller.listener.names=CTL\n";
         let mut properties = Properties::parse(text);
-        set_listen(&mut properties, "127.0.0.1:5").expect("an address");
+        set_listen(&mut properties, "127.0.0.1:5").expect("the address should be valid");
         assert_eq!(properties.get("listeners"), Some("PLAINTEXT://127.0.0.1:5,CTL://b:2"));
     }
 }

@@ -96,7 +96,7 @@ pub(crate) async fn run(command: Token) -> Result<(), Failure> {
             admin.end_token(&find(&admin, &id).await?.hmac).await?;
             match format {
                 Format::Json => output::json(&json!({ "ended": id })),
-                Format::Text => output::print_line(format_args!("token {id} has ended")),
+                Format::Text => output::print_line(format_args!("token {id} is now expired")),
             }
         }
     }
@@ -113,10 +113,9 @@ fn print_created_token(token: &DelegationToken, format: Format) -> Result<(), Fa
     }
     let (expires, ends) = (format_millis(*expiry_timestamp_ms), format_millis(*max_timestamp_ms));
     output::print_line(format_args!(
-        "# token {id} of {owner}: good until {expires}, and at most {ends} when it is renewed\n\
-         sasl.mechanism=SCRAM-SHA-512\n\
-         sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
-         username=\"{id}\" password=\"{secret}\" tokenauth=\"true\";"
+        "# token {id} for {owner}: expires at {expires}, renewable until \
+         {ends}\nsasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \
+         required username=\"{id}\" password=\"{secret}\" tokenauth=\"true\";"
     ))
 }
 
@@ -138,7 +137,7 @@ async fn list(admin: &Admin, owners: &[String], format: Format) -> Result<(), Fa
         return tokens.iter().try_for_each(|token| output::json(&as_json(token)));
     }
     if tokens.is_empty() {
-        output::print_empty_notice(format, "there is no token that you may see");
+        output::print_empty_notice(format, "no tokens found that you are authorized to describe");
         return Ok(());
     }
     let row = |token: &DelegationToken| {
@@ -147,10 +146,14 @@ async fn list(admin: &Admin, owners: &[String], format: Format) -> Result<(), Fa
         [&[token.id.clone(), token.owner.clone(), token.requester.clone(), renewers][..], &times].concat()
     };
     let rows: Vec<Vec<String>> = tokens.iter().map(row).collect();
-    output::table(&["ID", "OWNER", "MADE BY", "RENEWERS", "GOOD UNTIL", "MAX EXPIRY"], &rows)
+    output::table(&["ID", "OWNER", "REQUESTER", "RENEWERS", "EXPIRES", "MAX EXPIRY"], &rows)
 }
 
 async fn find(admin: &Admin, id: &str) -> Result<DelegationToken, Failure> {
     let found = admin.tokens(None).await?.into_iter().find(|token| token.id == id);
-    found.ok_or_else(|| Failure::msg(format!("there is no token {id} that you may see: `thalweg token list`")))
+    found.ok_or_else(|| {
+        Failure::msg(format!(
+            "token {id} does not exist, or you are not authorized to describe it; see `thalweg token list`"
+        ))
+    })
 }

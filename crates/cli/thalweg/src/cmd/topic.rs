@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-const NO_TOPICS_HINT: &str = "there are no topics yet: `thalweg topic create NAME` makes one";
+const NO_TOPICS_HINT: &str = "no topics yet; create one with `thalweg topic create NAME`";
 
 #[derive(Subcommand)]
 pub(crate) enum Topic {
@@ -191,7 +191,7 @@ pub(crate) struct Assignment(BTreeMap<i32, Vec<i32>>);
 fn assignment(text: &str) -> Result<Assignment, String> {
     let brokers = |partition: &str| partition.split(':').map(|id| id.trim().parse().ok()).collect::<Option<Vec<i32>>>();
     let partitions: Option<Vec<_>> = text.split(',').map(brokers).collect();
-    let partitions = partitions.ok_or_else(|| "not ids of brokers such as 1:2,2:3".to_owned())?;
+    let partitions = partitions.ok_or_else(|| "expected broker IDs such as 1:2,2:3".to_owned())?;
     Ok(Assignment((0..).zip(partitions).collect()))
 }
 
@@ -266,9 +266,11 @@ async fn resolve_topics(admin: &Admin, names: &[String]) -> Result<Vec<client::T
 pub(crate) fn select_partitions(topic: &client::TopicMetadata, partitions: &[i32]) -> Result<Vec<i32>, Failure> {
     let all: Vec<i32> = topic.partitions.iter().map(|partition| partition.partition).collect();
     match partitions.iter().find(|partition| !all.contains(partition)) {
-        Some(unknown) => {
-            Err(Failure::msg(format!("topic {} has {} partitions, no partition {unknown}", topic.name, all.len())))
-        }
+        Some(unknown) => Err(Failure::msg(format!(
+            "topic {} has {} partitions; partition {unknown} does not exist",
+            topic.name,
+            all.len()
+        ))),
         None if partitions.is_empty() => Ok(all),
         None => Ok(partitions.to_vec()),
     }
@@ -287,7 +289,7 @@ async fn create(
             return print_result(
                 format,
                 json!({"topic": new.name, "created": false}),
-                &format!("topic {} exists", new.name),
+                &format!("topic {} already exists", new.name),
             );
         }
         Err(error) => return Err(error.into()),
@@ -301,7 +303,7 @@ async fn create(
         "topic": new.name, "created": !validate_only, "id": created.id.to_string(),
         "partitions": created.partitions, "replication_factor": created.replication_factor,
     });
-    let verb = if validate_only { "could create" } else { "created" };
+    let verb = if validate_only { "would create" } else { "created" };
     let shape = match created.partitions {
         0.. => format!(" with {} partitions, {} replicas each", created.partitions, created.replication_factor),
         _ => String::new(),
@@ -361,7 +363,11 @@ async fn delete(admin: &Admin, topics: &[String], lenient: bool, format: Format)
                 print_result(format, json!({"topic": topic, "deleted": true}), &format!("deleted topic {topic}"))?
             }
             Err(error) if lenient && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                print_result(format, json!({"topic": topic, "deleted": false}), &format!("there is no topic {topic}"))?;
+                print_result(
+                    format,
+                    json!({"topic": topic, "deleted": false}),
+                    &format!("topic {topic} does not exist"),
+                )?;
             }
             Err(error) => return Err(names::explain_unknown_topic(topic, error)),
         }

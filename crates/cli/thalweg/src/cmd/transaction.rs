@@ -133,7 +133,7 @@ async fn list(admin: &Admin, states: &[String], format: Format) -> Result<(), Fa
         });
     }
     if listed.is_empty() {
-        output::print_empty_notice(format, "there is no such transactional id");
+        output::print_empty_notice(format, "no matching transactional IDs");
         return Ok(());
     }
     let row = |one: &client::ListedTransaction| {
@@ -148,7 +148,7 @@ async fn list(admin: &Admin, states: &[String], format: Format) -> Result<(), Fa
 async fn describe_transaction(admin: &Admin, id: &str) -> Result<TransactionDescription, Failure> {
     match admin.describe_transaction(id).await {
         Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
-            Err(Failure::msg(format_args!("there is no transactional id {id}")))
+            Err(Failure::msg(format_args!("transactional ID {id} does not exist")))
         }
         known => Ok(known?),
     }
@@ -171,7 +171,7 @@ async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure
     output::print_line(format_args!("coordinator       node {}", known.coordinator))?;
     output::print_line(format_args!("timeout           {} ms", known.timeout_ms))?;
     if let Some(started_ms) = started_ms {
-        output::print_line(format_args!("began             {}", format_millis(started_ms)))?;
+        output::print_line(format_args!("started           {}", format_millis(started_ms)))?;
     }
     let rows: Vec<_> = known.partitions.iter().map(|(topic, one)| vec![topic.clone(), one.to_string()]).collect();
     if rows.is_empty() { Ok(()) } else { output::table(&["TOPIC", "PARTITION"], &rows) }
@@ -218,7 +218,7 @@ async fn producers(admin: &Admin, topic: &str, partition: i32, format: Format) -
             if open < 0 { "-".to_owned() } else { open.to_string() },
         ]
     };
-    let headings = ["PRODUCER", "EPOCH", "LAST SEQUENCE", "LAST WRITE", "OPEN TRANSACTION FROM"];
+    let headings = ["PRODUCER", "EPOCH", "LAST SEQUENCE", "LAST WRITE", "TRANSACTION START OFFSET"];
     output::table(&headings, &producers.iter().map(row).collect::<Vec<_>>())
 }
 
@@ -231,7 +231,7 @@ async fn find_hanging(
 ) -> Result<(), Failure> {
     let metadata = admin.client().refresh_all().await?;
     if let Some(topic) = topic.filter(|topic| !metadata.topics.contains_key(*topic)) {
-        return Err(Failure::msg(format_args!("there is no topic {topic}")));
+        return Err(Failure::msg(format_args!("topic {topic} does not exist")));
     }
     let topics = metadata.topics.iter().filter(|(name, _)| topic.is_none_or(|topic| topic == *name));
     let partitions = topics.flat_map(|(name, topic)| {
@@ -246,7 +246,7 @@ async fn find_hanging(
         return found.iter().try_for_each(|one| output::json(&hanging_as_json(one, abort)));
     }
     if found.is_empty() {
-        return output::print_line("no transaction hangs");
+        return output::print_line("no hanging transactions found");
     }
     output::table(
         &["TOPIC", "PARTITION", "PRODUCER", "EPOCH", "FIRST OFFSET", "LAST WRITE"],

@@ -32,7 +32,7 @@ fn no_effect_warning(resource: &ConfigResource, name: &str, value: &str) -> Opti
         ConfigResource::ClientMetrics(_) | ConfigResource::BrokerLoggers(_) => return None,
     };
     let is_idle = row.support != ConfigSupport::Implemented && row.default != Some(value.trim());
-    is_idle.then(|| format!("{name} is not honoured yet: it has no effect"))
+    is_idle.then(|| format!("{name} is not implemented yet and has no effect"))
 }
 
 #[cfg(test)]

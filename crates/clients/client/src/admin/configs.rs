@@ -47,7 +47,7 @@ impl fmt::Display for ConfigResource {
         match self {
             ConfigResource::Topic(name) => write!(f, "topic {name}"),
             ConfigResource::Broker(Some(id)) => write!(f, "broker {id}"),
-            ConfigResource::Broker(None) => f.write_str("the brokers' default"),
+            ConfigResource::Broker(None) => f.write_str("the cluster-wide broker defaults"),
             ConfigResource::Group(name) => write!(f, "group {name}"),
             ConfigResource::ClientMetrics(name) => write!(f, "client metrics subscription {name}"),
             ConfigResource::BrokerLoggers(id) => write!(f, "the loggers of broker {id}"),
@@ -322,8 +322,8 @@ mod tests {
             async |client, _| {
                 let started = tokio::time::Instant::now();
                 let error = Admin::new(client).describe_configs(&ConfigResource::Broker(Some(9))).await;
-                let reason = error.expect_err("there is none").to_string();
-                assert_eq!(reason, "there is no broker 9: the cluster has 1");
+                let reason = error.expect_err("an unknown broker should be rejected").to_string();
+                assert_eq!(reason, "broker 9 does not exist; the cluster has brokers 1");
                 assert_eq!(started.elapsed(), std::time::Duration::ZERO);
             },
         )

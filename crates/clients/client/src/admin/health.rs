@@ -28,8 +28,9 @@ impl HealthProblem {
     pub fn no_active_controller() -> HealthProblem {
         HealthProblem {
             subject: "controllers".to_owned(),
-            reason: "no majority of them is reached, so the state of brokers and partitions may be out of date"
-                .to_owned(),
+            reason:
+                "no majority of the controllers is reachable, so the state of brokers and partitions may be out of date"
+                    .to_owned(),
             fix: "start the controllers; each node's log lists the controllers it cannot reach".to_owned(),
         }
     }
@@ -106,7 +107,7 @@ fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);
     let reported = behind.map(|voter| {
         let reason = match voter.last_caught_up_ms {
-            ..=0 => "has not been seen to catch up with the metadata log".to_owned(),
+            ..=0 => "has not yet caught up with the metadata log".to_owned(),
             at => format!("has lagged behind the metadata log for {} s", (newest - at) / 1_000),
         };
         problem(format!("controller {}", voter.node_id), reason)
@@ -127,26 +128,26 @@ fn reason(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -
     let (copying, offline): (Vec<i32>, Vec<i32>) = missing.into_iter().partition(|replica| serving.contains(replica));
     let (mut whys, mut cures) = (Vec::new(), Vec::new());
     if !offline.is_empty() {
-        whys.push(format!("broker {} does not serve", list(&offline)));
+        whys.push(format!("broker {} is offline", list(&offline)));
         cures.push(format!("start broker {}", list(&offline)));
     }
     if !copying.is_empty() {
-        whys.push(format!("broker {} still copies", list(&copying)));
+        whys.push(format!("broker {} is still catching up", list(&copying)));
         cures.push(format!("wait for broker {}", list(&copying)));
     }
-    Some((format!("lacks a replica in sync: {}", whys.join(", ")), cures.join(", ")))
+    Some((format!("is under-replicated: {}", whys.join(", ")), cures.join(", ")))
 }
 
 fn diagnose_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> (String, String) {
     // With eligible leader replicas (KIP-966) the ISR is empty at this point, and Metadata does not list the ELR.
     let (reason, awaited) = if partition.isr.is_empty() {
         let offline = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
-        ("no replica that serves is known to have all records".to_owned(), offline.collect())
+        ("no online replica is known to have all records".to_owned(), offline.collect())
     } else {
-        (format!("only {} has all records, and does not serve them", list(&partition.isr)), partition.isr.clone())
+        (format!("only broker {} has all records, and it is offline", list(&partition.isr)), partition.isr.clone())
     };
     let elect = format!(
-        "`thalweg cluster elect --topic {topic} --unclean` elects another one as leader, which may lose records"
+        "`thalweg cluster elect --topic {topic} --unclean` elects another replica as leader, which may lose records"
     );
     let fix = if awaited.is_empty() {
         elect
@@ -179,12 +180,12 @@ mod tests {
         let message = |partition| reason("t", &partition, &serving);
         assert_eq!(message(partition(1, &[1, 2, 3])), None);
         let (reported, fix) = message(partition(1, &[1])).unwrap();
-        assert_eq!(reported, "lacks a replica in sync: broker 3 does not serve, broker 2 still copies");
+        assert_eq!(reported, "is under-replicated: broker 3 is offline, broker 2 is still catching up");
         assert_eq!(fix, "start broker 3, wait for broker 2");
-        assert!(message(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only 3"));
+        assert!(message(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only broker 3"));
         // With eligible leader replicas, the last replica leaves the ISR too.
         let (reported, fix) = message(partition(-1, &[])).unwrap();
-        assert_eq!(reported, "has no leader: no replica that serves is known to have all records");
+        assert_eq!(reported, "has no leader: no online replica is known to have all records");
         assert!(fix.starts_with("start broker 3; if it is permanently lost"), "{fix}");
     }
 }

@@ -47,7 +47,7 @@ pub fn plan_drain(
         let best = free.min_by_key(|(broker, replicas)| (is_in_racks(&racks, brokers, **broker), **replicas, **broker));
         let Some((&best, _)) = best else {
             return Err(format!(
-                "{}-{} has a replica on every other broker: add a broker, or give the topic fewer replicas",
+                "{}-{} has a replica on every other broker: add a broker, or reduce the topic's replication factor",
                 assignment.topic, assignment.partition
             ));
         };
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(
             plan_drain(&busy, &racks, 1).unwrap()[0].target_replicas,
             [4, 2],
-            "3 has fewer replicas, and is in the rack of 2"
+            "broker 3 has fewer replicas, but shares a rack with broker 2"
         );
     }
 
@@ -225,7 +225,7 @@ mod tests {
         let leads = |broker| next.iter().filter(|assignment| assignment.replicas[0] == broker).count();
         assert_eq!([leads(1), leads(2), leads(3)], [2, 2, 2], "{next:?}");
         assert!(next.iter().all(|assignment| assignment.replicas[0] != assignment.replicas[1]));
-        assert_eq!(plan_balance(&next, &three), [], "what is even stays as it is");
+        assert_eq!(plan_balance(&next, &three), [], "a balanced cluster should need no moves");
     }
 
     #[test]

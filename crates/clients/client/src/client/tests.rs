@@ -9,8 +9,8 @@ use tokio::time::Instant;
 #[tokio::test(start_paused = true)]
 async fn unreachable_advertised_address_fails_immediately() {
     // Bound but not listening: no other process can take the port, and connections are refused.
-    let nowhere = TcpSocket::new_v4().expect("a socket");
-    nowhere.bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
+    let nowhere = TcpSocket::new_v4().expect("the socket should be created");
+    nowhere.bind("127.0.0.1:0".parse().expect("the address should parse")).expect("the socket should bind");
     let address = nowhere.local_addr().expect("bound");
     with_broker(
         1,
@@ -18,20 +18,23 @@ async fn unreachable_advertised_address_fails_immediately() {
         async |client, _| {
             let started = Instant::now();
             let topic = NewTopic { name: "new".to_owned(), ..NewTopic::default() };
-            let rejected = Admin::new(client.clone()).create_topic(&topic, false).await.expect_err("it is not reached");
+            let rejected = Admin::new(client.clone())
+                .create_topic(&topic, false)
+                .await
+                .expect_err("the advertised address should be unreachable");
             let Error::AdvertisedUnreachable(advertised) = &rejected else { panic!("{rejected}") };
             assert_eq!((advertised.broker, &*advertised.address), (1, &*address.to_string()));
             assert_ne!(advertised.metadata_source, advertised.address);
             let sentence = rejected.to_string();
             assert!(
-                sentence.contains("broker 1 is at 127.0.0.1:") && sentence.contains("advertised.listeners"),
+                sentence.contains("broker 1 advertises 127.0.0.1:") && sentence.contains("advertised.listeners"),
                 "{sentence}"
             );
 
             let producer = Producer::new(client, ProducerOptions::default()).await;
             let sent = match producer {
                 Ok(producer) => {
-                    producer.send(TOPIC, &ProducerRecord::default()).await.expect("it is taken");
+                    producer.send(TOPIC, &ProducerRecord::default()).await.expect("the record should be buffered");
                     producer.flush().await
                 }
                 Err(error) => Err(error),
@@ -46,11 +49,11 @@ async fn unreachable_advertised_address_fails_immediately() {
 /// Regression test: the client retried for half a minute because the TCP connection succeeded.
 #[tokio::test(start_paused = true)]
 async fn advertised_address_of_non_kafka_service_fails_immediately() {
-    let other = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let other = TcpListener::bind("127.0.0.1:0").await.expect("the socket should bind");
     let address = other.local_addr().expect("bound");
     let web_server = async {
         while let Ok((mut stream, _)) = other.accept().await {
-            stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("it is sent");
+            stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("the HTTP response should be sent");
         }
     };
     with_broker(
@@ -60,8 +63,8 @@ async fn advertised_address_of_non_kafka_service_fails_immediately() {
             let admin = Admin::new(client);
             let topic = NewTopic { name: "new".to_owned(), ..NewTopic::default() };
             let error = tokio::select! {
-                created = admin.create_topic(&topic, false) => created.expect_err("no broker is there"),
-                () = web_server => panic!("it goes on"),
+                created = admin.create_topic(&topic, false) => created.expect_err("a non-Kafka service should cause an error"),
+                () = web_server => panic!("the web server should run forever"),
             };
             assert!(
                 matches!(&error, Error::AdvertisedUnreachable(advertised) if advertised.is_broker_running),

@@ -8,8 +8,8 @@ use crate::client::members::MemberCountGuard;
 use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
-use group_coordinator::consumer_protocol;
 use network::Channel;
+use protocol::consumer_protocol;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
@@ -274,7 +274,7 @@ impl Membership {
         if !error.is_retriable() || started.elapsed() > self.client.options().api_timeout {
             return Err(error);
         }
-        tracing::debug!(%error, "the group is being rejoined");
+        tracing::debug!(%error, "rejoining the group");
         tokio::time::sleep(INITIAL_BACKOFF).await;
         Ok(())
     }
@@ -352,7 +352,10 @@ impl Membership {
             return Ok(Assignment::default());
         }
         let assigned = consumer_protocol::assignment(&response.assignment).map_err(|error| {
-            Error::Invalid(format!("{}: the group leader's assignment is damaged: {error}", self.error_context("join")))
+            Error::Invalid(format!(
+                "{}: failed to decode the group leader's assignment: {error}",
+                self.error_context("join")
+            ))
         })?;
         let partitions =
             assigned.assigned_partitions.into_iter().map(|entry| (entry.topic.into_owned(), entry.partitions));
@@ -383,7 +386,10 @@ impl Membership {
         for member in &response.members {
             let subscription = consumer_protocol::subscription(&member.metadata).map_err(|error| {
                 let id = &member.member_id;
-                Error::Invalid(format!("{}: the subscription of {id} is damaged: {error}", self.error_context("join")))
+                Error::Invalid(format!(
+                    "{}: failed to decode the subscription of member {id}: {error}",
+                    self.error_context("join")
+                ))
             })?;
             let topics = subscription.topics.into_iter().map(Cow::into_owned).collect();
             let user_data = subscription.user_data.map(Cow::into_owned).unwrap_or_default();
@@ -416,7 +422,7 @@ impl Membership {
             ..HeartbeatRequest::default()
         };
         let frame = self.client.send(&channel, &request).await?;
-        Error::check(self.error_context("stay in"), frame.decode()?.error_code, None)
+        Error::check(self.error_context("send a heartbeat to"), frame.decode()?.error_code, None)
     }
 
     /// Returns whether a topic's partition count has changed since the assignment. Only the group leader checks.
@@ -439,7 +445,7 @@ fn assignment((member, share): (String, Assignment)) -> Result<SyncGroupRequestA
     let user_data = Some(share.user_data).filter(|bytes| !bytes.is_empty()).map(Cow::Owned);
     let value = ConsumerProtocolAssignment { assigned_partitions, user_data };
     let bytes = consumer_protocol::assignment_bytes(&value, CONSUMER_PROTOCOL_VERSION)
-        .map_err(|error| Error::Invalid(format!("the assignment of {member} cannot be written: {error}")))?;
+        .map_err(|error| Error::Invalid(format!("failed to encode the assignment of member {member}: {error}")))?;
     Ok(SyncGroupRequestAssignment {
         member_id: Cow::Owned(member),
         assignment: Cow::Owned(bytes),

@@ -52,7 +52,7 @@ impl PartitionRecords {
         if complete_len == 0 && !rest.is_empty() {
             // Since KIP-74 the first batch is always complete, so these bytes are corrupt.
             let reason =
-                BatchHeader::parse(rest).err().map_or("the batch is cut off".to_owned(), |error| error.to_string());
+                BatchHeader::parse(rest).err().map_or("the batch is truncated".to_owned(), |error| error.to_string());
             return Err(corruption_error(fetched.key, fetched.position, reason));
         }
         let body = fetched.frame.body().as_ptr() as usize;

@@ -233,7 +233,7 @@ impl StreamsMembership {
             self.epoch = JOIN;
             return Ok(());
         }
-        let context = self.error_context(if self.epoch == JOIN { "join" } else { "stay in" });
+        let context = self.error_context(if self.epoch == JOIN { "join" } else { "send a heartbeat to" });
         Error::check(context, response.error_code, response.error_message.as_deref())?;
         (self.has_missed_response, self.coordinator) = before;
         self.apply_response(&response)
@@ -297,7 +297,9 @@ impl StreamsMembership {
         let has_lasted =
             self.topology_not_ready_since.is_some_and(|since| since.elapsed() > self.client.options().api_timeout);
         match shutdown.or(unready.filter(|_| has_lasted)) {
-            Some(status) => Err(Error::Invalid(format!("{}: {}", self.error_context("work in"), status.status_detail))),
+            Some(status) => {
+                Err(Error::Invalid(format!("{}: {}", self.error_context("run tasks in"), status.status_detail)))
+            }
             None => Ok(()),
         }
     }

@@ -25,7 +25,7 @@ fn collect(records: &PartitionRecords, out: &mut Vec<(i64, String)>) -> Result<(
 
 async fn read_to(consumer: &mut Consumer, end: i64) -> Result<Vec<(i64, String)>, Error> {
     let mut out = Vec::new();
-    while consumer.position(TOPIC, 0).expect("is assigned") < end {
+    while consumer.position(TOPIC, 0).expect("the partition should be assigned") < end {
         for records in consumer.poll().await? {
             collect(&records, &mut out)?;
         }
@@ -51,7 +51,7 @@ async fn reads_all_codecs_in_order_despite_small_fetches_and_disconnects() {
     with_broker(1, prepare, async |client, _| {
         let options = ConsumerOptions { partition_bytes: 100, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client, options);
-        assert_eq!(consumer.assign(TOPIC, 0, Start::Earliest).await.expect("is assigned"), 0);
+        assert_eq!(consumer.assign(TOPIC, 0, Start::Earliest).await.expect("the partition should be assigned"), 0);
         let read = read_to(&mut consumer, 15).await.expect("reads");
         assert_eq!(read.iter().map(|(offset, _)| *offset).collect::<Vec<_>>(), (0..15).collect::<Vec<_>>());
         assert_eq!(read[14].1, "zstd 4");
@@ -64,7 +64,7 @@ async fn reads_all_codecs_in_order_despite_small_fetches_and_disconnects() {
 async fn reads_from_position_inside_batch() {
     with_broker(1, fill_partitions, async |client, _| {
         let mut consumer = Consumer::new(client, ConsumerOptions::default());
-        consumer.assign(TOPIC, 0, Start::Offset(12)).await.expect("is assigned");
+        consumer.assign(TOPIC, 0, Start::Offset(12)).await.expect("the partition should be assigned");
         let read = read_to(&mut consumer, 15).await.expect("reads");
         assert_eq!(read.iter().map(|(offset, _)| *offset).collect::<Vec<_>>(), [12, 13, 14]);
     })
@@ -79,12 +79,12 @@ async fn out_of_range_position_fails_or_resets_as_configured() {
     };
     with_broker(1, prepare, async |client, _| {
         let mut strict = Consumer::new(client.clone(), ConsumerOptions::default());
-        strict.assign(TOPIC, 0, Start::Offset(1)).await.expect("is assigned");
-        let error = read_to(&mut strict, 15).await.expect_err("is gone");
+        strict.assign(TOPIC, 0, Start::Offset(1)).await.expect("the partition should be assigned");
+        let error = read_to(&mut strict, 15).await.expect_err("the offset should be out of range");
         assert_eq!(error.to_string(), "cannot read t-0 at offset 1: OFFSET_OUT_OF_RANGE");
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
         let mut lenient = Consumer::new(client, options);
-        lenient.assign(TOPIC, 0, Start::Offset(1)).await.expect("is assigned");
+        lenient.assign(TOPIC, 0, Start::Offset(1)).await.expect("the partition should be assigned");
         assert_eq!(read_to(&mut lenient, 15).await.expect("reads")[0].0, 3);
     })
     .await;
@@ -124,7 +124,7 @@ async fn read_committed_skips_aborted_records() {
         ] {
             let mut consumer =
                 Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
-            consumer.assign(TOPIC, 0, Start::Earliest).await.expect("is assigned");
+            consumer.assign(TOPIC, 0, Start::Earliest).await.expect("the partition should be assigned");
             let read = read_to(&mut consumer, 7).await.expect("reads");
             assert_eq!(read.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>(), expected);
         }
@@ -141,9 +141,9 @@ async fn flipped_bit_is_reported_as_corruption() {
     };
     with_broker(1, prepare, async |client, _| {
         let mut consumer = Consumer::new(client, ConsumerOptions::default());
-        consumer.assign(TOPIC, 0, Start::Earliest).await.expect("is assigned");
-        let error = read_to(&mut consumer, 15).await.expect_err("is damaged").to_string();
-        assert!(error.starts_with("t-0 has a damaged batch at offset 10:"), "{error}");
+        consumer.assign(TOPIC, 0, Start::Earliest).await.expect("the partition should be assigned");
+        let error = read_to(&mut consumer, 15).await.expect_err("the corrupt batch should be rejected").to_string();
+        assert!(error.starts_with("t-0 has a corrupt batch at offset 10:"), "{error}");
     })
     .await;
 }
@@ -156,8 +156,8 @@ async fn canceled_poll_loses_no_records() {
     with_broker(2, prepare, async |client, _| {
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client, options);
-        consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("is assigned");
-        consumer.assign(TOPIC, 1, Start::Offset(9)).await.expect("is assigned, and has no such offset");
+        consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("the partition should be assigned");
+        consumer.assign(TOPIC, 1, Start::Offset(9)).await.expect("assigning an out-of-range offset should succeed");
         let mut polled = Vec::new();
         while consumer.position(TOPIC, 0) == Some(0) {
             // The poll is canceled immediately, unless all responses have already arrived, as can happen on a busy
@@ -172,7 +172,7 @@ async fn canceled_poll_loses_no_records() {
         }
         let mut read = Vec::new();
         for records in polled {
-            collect(&records, &mut read).expect("is sound");
+            collect(&records, &mut read).expect("the records should decode");
         }
         assert_eq!(read, [(0, "a".to_owned()), (1, "b".to_owned())]);
     })
@@ -182,7 +182,7 @@ async fn canceled_poll_loses_no_records() {
 /// Sends a fetch that waits at the current leader, and does not process its response.
 async fn start_pending_fetch(consumer: &mut Consumer, broker: &Broker) {
     let before = broker.state.borrow().fetch_count;
-    consumer.start_fetches().await.expect("the leader is known");
+    consumer.start_fetches().await.expect("the leader should be known");
     while broker.state.borrow().fetch_count == before {
         tokio::task::yield_now().await;
     }
@@ -191,10 +191,13 @@ async fn start_pending_fetch(consumer: &mut Consumer, broker: &Broker) {
 /// Processes the responses to all fetches in flight, and returns the records that the next poll would deliver.
 async fn drain(consumer: &mut Consumer) -> Vec<(i64, String)> {
     while let Some(fetched) = consumer.in_flight.join_next().await {
-        consumer.handle_response(fetched.expect("no panic")).await.expect("the response is valid");
+        consumer
+            .handle_response(fetched.expect("the fetch task should not panic"))
+            .await
+            .expect("the response should be valid");
     }
     let mut read = Vec::new();
-    consumer.ready.drain(..).for_each(|records| collect(&records, &mut read).expect("intact batches"));
+    consumer.ready.drain(..).for_each(|records| collect(&records, &mut read).expect("the batches should decode"));
     read
 }
 
@@ -205,7 +208,7 @@ async fn a_batch_fetched_from_the_old_and_the_new_leader_is_delivered_once() {
         |_| {},
         async |client, broker| {
             let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
-            consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("is assigned");
+            consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("the partition should be assigned");
             start_pending_fetch(&mut consumer, &broker).await;
             broker.state.borrow_mut().partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
             broker.state.borrow_mut().partitions[0].leader_changes = 1;
@@ -229,12 +232,12 @@ async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
     with_broker(1, prepare, async |client, broker| {
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
-        consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("is assigned");
+        consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("the partition should be assigned");
         start_pending_fetch(&mut consumer, &broker).await;
         assert_eq!(drain(&mut consumer).await.len(), 2);
         broker.state.borrow_mut().partitions[0] = Partition::default();
         client.refresh_all().await.expect("metadata");
-        consumer.start_fetches().await.expect("a leader is named");
+        consumer.start_fetches().await.expect("the metadata should name a leader");
         assert_eq!(drain(&mut consumer).await, []);
         assert_eq!(consumer.position(TOPIC, 0), Some(2));
     })
@@ -259,7 +262,7 @@ async fn idle_consumers_share_one_fetch() {
             let mut consumers = Vec::new();
             for number in 0..20 {
                 let mut consumer = Consumer::new(client.clone(), options.clone());
-                consumer.assign(TOPIC, number % 2, Start::Earliest).await.expect("is assigned");
+                consumer.assign(TOPIC, number % 2, Start::Earliest).await.expect("the partition should be assigned");
                 consumers.push(consumer);
             }
             // Each consumer sends its own fetch at first and is then included in the next shared fetch.
@@ -270,7 +273,7 @@ async fn idle_consumers_share_one_fetch() {
                     polls.iter_mut().for_each(|poll| assert!(poll.as_mut().poll(cx).is_pending()));
                     Poll::<()>::Pending
                 });
-                tokio::time::timeout(time, all).await.expect_err("nothing ends");
+                tokio::time::timeout(time, all).await.expect_err("idle polls should not return");
             };
             rest(&mut consumers, Duration::from_secs(12)).await;
             let before = broker.state.borrow().fetch_count;
@@ -282,7 +285,7 @@ async fn idle_consumers_share_one_fetch() {
                 let mut read = Vec::new();
                 while read.is_empty() {
                     let polled = consumer.poll().await.expect("reads");
-                    polled.iter().for_each(|records| collect(records, &mut read).expect("is sound"));
+                    polled.iter().for_each(|records| collect(records, &mut read).expect("the records should decode"));
                 }
                 assert_eq!(read, [(0, "a".to_owned())]);
             }

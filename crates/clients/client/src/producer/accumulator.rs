@@ -86,7 +86,7 @@ pub(super) struct Queue {
     open: Option<Batch>,
     ready: VecDeque<Batch>,
     next_sequence: i32,
-    /// The partition's own producer epoch, once [`Accumulator::renumber`] has raised it.
+    /// The partition's own producer epoch, once [`Accumulator::bump_epoch_and_resequence`] has raised it.
     epoch: Option<ProducerEpoch>,
     pub(super) in_flight: usize,
     /// Set when a batch must be retried. Nothing is sent until all in-flight batches have completed.
@@ -197,7 +197,7 @@ impl Accumulator {
         };
         if needed > self.options.request_bytes_max {
             let limit = self.options.request_bytes_max;
-            let message = format!("a record of {needed} bytes is over the limit of {limit} (max.request.size)");
+            let message = format!("a record of {needed} bytes exceeds the limit of {limit} (max.request.size)");
             // Use the code that a broker would return, as the Java producer does.
             return Err(Error::broker(message, types::ErrorCode::MessageTooLarge.code(), None));
         }
@@ -211,7 +211,7 @@ impl Accumulator {
             self.outstanding_batches += 1;
             wake_sender = true;
         }
-        let batch = queue.open.as_mut().expect("opened above");
+        let batch = queue.open.as_mut().expect("a batch should have been opened above");
         let delta = batch.builder.append(record);
         batch.buffered_bytes += needed;
         self.buffered_bytes += needed;
@@ -364,7 +364,7 @@ impl Accumulator {
         let missing = increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
         let lacks_records = match known.producer_epoch.cmp(&epoch.into()) {
             Ordering::Less => true,
-            // Sequence numbers wrap, so a leader that is ahead seems to lack nearly all of them.
+            // Sequence numbers wrap, so a leader that is ahead appears to be missing almost 2^31 records.
             Ordering::Equal => (1..i32::MAX / 2).contains(&missing),
             Ordering::Greater => false,
         };

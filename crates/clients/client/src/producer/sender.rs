@@ -118,12 +118,12 @@ impl Sender {
                 let is_renumbered =
                     self.shared.accumulator.lock().bump_epoch_and_resequence(tp, &mut sent.batch, &known);
                 if is_renumbered {
-                    tracing::warn!("the leader of {}-{} has lost records that were confirmed", tp.0, tp.1);
+                    tracing::warn!("the leader of {}-{} has lost acknowledged records", tp.0, tp.1);
                 }
                 is_renumbered
             }
             Ok(Err(error)) => {
-                tracing::warn!(%error, "it is not known why a batch is out of order");
+                tracing::warn!(%error, "failed to determine why a batch is out of order");
                 error.is_retriable()
             }
             Err(_elapsed) => true,

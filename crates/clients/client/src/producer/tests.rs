@@ -15,7 +15,7 @@ async fn send_numbers(producer: &Producer, from: u32, to: u32) {
     for i in from..to {
         let value = i.to_string();
         let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
-        producer.send(TOPIC, &record).await.expect("is taken");
+        producer.send(TOPIC, &record).await.expect("the record should be accepted");
     }
 }
 
@@ -45,9 +45,9 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
     ];
     let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from(faults);
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 100).await;
-        producer.flush().await.expect("all are appended");
+        producer.flush().await.expect("all records should be appended");
         assert_eq!(values(&broker, 0), expected_numbers(100));
         assert_eq!(producer.acknowledged_count(), 100);
         assert!(broker.state.borrow().faults.is_empty());
@@ -60,24 +60,25 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
 #[tokio::test]
 async fn batch_may_overtake_earlier_in_flight_batch() {
     let mut accumulator = Accumulator::new(one_record_batches(), ProducerId(77), ProducerEpoch(0));
-    accumulator.set_partitions(TOPIC, 1).expect("a partition");
+    accumulator.set_partitions(TOPIC, 1).expect("the partition count should be accepted");
     for value in [b"a", b"b"] {
         let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
-        accumulator.append(TOPIC, Some(0), &record.record()).expect("is taken");
+        accumulator.append(TOPIC, Some(0), &record.record()).expect("the record should be accepted");
     }
     accumulator.flush();
     accumulator.ready(tokio::time::Instant::now());
-    let take = |accumulator: &mut Accumulator| accumulator.take_batch(TOPIC, 0, usize::MAX).expect("a batch");
+    let take =
+        |accumulator: &mut Accumulator| accumulator.take_batch(TOPIC, 0, usize::MAX).expect("a batch should be ready");
     let (first, second) = (take(&mut accumulator), take(&mut accumulator));
-    assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first is in flight");
+    assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first batch is still in flight");
     accumulator.requeue(TOPIC, 0, first, tokio::time::Instant::now());
-    assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first waits");
+    assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first batch is awaiting a retry");
     accumulator.requeue(TOPIC, 0, second, tokio::time::Instant::now());
     let first = take(&mut accumulator);
-    assert!(!accumulator.may_be_out_of_order(TOPIC, 0, &first), "what waits is after it");
+    assert!(!accumulator.may_be_out_of_order(TOPIC, 0, &first), "the only queued batch comes after this one");
     accumulator.complete_batch(TOPIC, 0, &first, 0);
     let second = take(&mut accumulator);
-    assert!(!accumulator.may_be_out_of_order(TOPIC, 0, &second), "it was sent alone");
+    assert!(!accumulator.may_be_out_of_order(TOPIC, 0, &second), "the batch was the only one in flight");
 }
 
 #[tokio::test]
@@ -93,9 +94,9 @@ async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
         state.unsupported_apis = vec![ApiKey::InitProducerId];
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 20).await;
-        producer.flush().await.expect("all are appended");
+        producer.flush().await.expect("all records should be appended");
         assert_eq!(values(&broker, 0), expected_numbers(20));
     })
     .await;
@@ -107,13 +108,13 @@ async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
         state.faults = VecDeque::from([ProduceFault::None, ProduceFault::Code(ErrorCode::TopicAuthorizationFailed)]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
         let mut deliveries = Vec::new();
         for value in ["a", "b", "c", "d"] {
             let record = ProducerRecord { value: Some(value.as_bytes()), ..ProducerRecord::default() };
-            deliveries.push(producer.send(TOPIC, &record).await.expect("is taken"));
+            deliveries.push(producer.send(TOPIC, &record).await.expect("the record should be accepted"));
         }
-        let error = producer.flush().await.expect_err("one failed");
+        let error = producer.flush().await.expect_err("the flush should report the failed batch");
         assert_eq!(error.code(), Some(ErrorCode::TopicAuthorizationFailed));
         let mut outcomes = Vec::new();
         for delivery in deliveries {
@@ -121,7 +122,11 @@ async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
         }
         assert_eq!(outcomes[0], Ok(0));
         assert!(outcomes[1..].iter().all(Result::is_err), "{outcomes:?}");
-        let rejected = producer.send(TOPIC, &ProducerRecord::default()).await.map(drop).expect_err("is broken");
+        let rejected = producer
+            .send(TOPIC, &ProducerRecord::default())
+            .await
+            .map(drop)
+            .expect_err("the producer should be in a fatal state");
         assert_eq!(rejected.code(), Some(ErrorCode::TopicAuthorizationFailed));
         assert_eq!(values(&broker, 0), ["a"]);
     })
@@ -133,21 +138,21 @@ async fn send_blocks_when_buffer_is_full() {
     let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([ProduceFault::NoResponse; 5]);
     with_broker(1, prepare, async |client, broker| {
         let options = ProducerOptions { buffer_bytes: 2000, ..one_record_batches() };
-        let producer = Producer::new(client, options).await.expect("a producer");
+        let producer = Producer::new(client, options).await.expect("the producer should be created");
         let value = [b'x'; 500];
         let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
         // Send the first record without a timeout, because it also has to connect.
-        producer.send(TOPIC, &record).await.expect("is taken");
+        producer.send(TOPIC, &record).await.expect("the record should be accepted");
         let mut accepted = 1;
         let send_all = async {
             loop {
-                producer.send(TOPIC, &record).await.expect("is taken");
+                producer.send(TOPIC, &record).await.expect("the record should be accepted");
                 accepted += 1;
             }
         };
         let waits = tokio::time::timeout(Duration::from_millis(200), send_all).await;
         assert!(waits.is_err());
-        assert!((1..=4).contains(&accepted), "{accepted} records of 500 bytes fit into 2000");
+        assert!((1..=4).contains(&accepted), "a 2000-byte buffer accepted {accepted} records of 500 bytes");
         assert!(broker.state.borrow().produce_count <= accepted);
     })
     .await;
@@ -157,9 +162,9 @@ async fn send_blocks_when_buffer_is_full() {
 async fn timed_out_request_is_retried_and_appended_once() {
     let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([ProduceFault::NoResponse]);
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 3).await;
-        producer.flush().await.expect("all are appended");
+        producer.flush().await.expect("all records should be appended");
         assert_eq!(values(&broker, 0), expected_numbers(3));
     })
     .await;
@@ -169,14 +174,20 @@ async fn timed_out_request_is_retried_and_appended_once() {
 async fn leaderless_partition_does_not_block_others() {
     let prepare = |state: &mut crate::testing::State| state.partitions[0].is_leaderless = true;
     with_broker(2, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
         let record =
             |partition| ProducerRecord { partition: Some(partition), value: Some(b"a"), ..ProducerRecord::default() };
-        let waiting = producer.send(TOPIC, &record(0)).await.expect("is taken");
-        producer.send(TOPIC, &record(1)).await.expect("is taken").wait().await.expect("has a leader");
-        assert!(waiting.try_result().is_none(), "it waits for its leader");
+        let waiting = producer.send(TOPIC, &record(0)).await.expect("the record should be accepted");
+        producer
+            .send(TOPIC, &record(1))
+            .await
+            .expect("the record should be accepted")
+            .wait()
+            .await
+            .expect("the partition with a leader should accept the record");
+        assert!(waiting.try_result().is_none(), "the record should wait for a leader");
         broker.state.borrow_mut().partitions[0].is_leaderless = false;
-        waiting.wait().await.expect("has a leader now");
+        waiting.wait().await.expect("the record should be appended once there is a leader");
     })
     .await;
 }
@@ -187,7 +198,8 @@ async fn key_partitioning_matches_java_producer() {
         5,
         |_| {},
         async |client, broker| {
-            let producer = Producer::new(client, ProducerOptions::default()).await.expect("a producer");
+            let producer =
+                Producer::new(client, ProducerOptions::default()).await.expect("the producer should be created");
             for i in 0..50 {
                 let key = format!("key-{i}");
                 let record = ProducerRecord {
@@ -195,9 +207,9 @@ async fn key_partitioning_matches_java_producer() {
                     value: Some(key.as_bytes()),
                     ..ProducerRecord::default()
                 };
-                producer.send(TOPIC, &record).await.expect("is taken");
+                producer.send(TOPIC, &record).await.expect("the record should be accepted");
             }
-            producer.flush().await.expect("all are appended");
+            producer.flush().await.expect("all records should be appended");
             for partition in 0..5 {
                 for key in values(&broker, partition) {
                     assert_eq!(partition_for_key(key.as_bytes(), 5), partition as i32);
@@ -208,14 +220,14 @@ async fn key_partitioning_matches_java_producer() {
                 .await
                 .map(drop);
             assert_eq!(
-                rejected.expect_err("no such partition").to_string(),
-                "topic t has 5 partitions, no partition 5"
+                rejected.expect_err("the partition should not exist").to_string(),
+                "topic t has 5 partitions; partition 5 does not exist"
             );
             broker.state.borrow_mut().partitions.push(crate::testing::Partition::default());
             producer
                 .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
                 .await
-                .expect("the topic has grown");
+                .expect("the new partition should be found");
         },
     )
     .await;
@@ -228,9 +240,9 @@ async fn negotiates_versions_with_kafka_2_1_broker() {
     with_broker(1, prepare, async |client, broker| {
         let compression = Compression::new(Codec::Zstd);
         let options = ProducerOptions { compression, ..ProducerOptions::default() };
-        let producer = Producer::new(client, options).await.expect("a producer");
+        let producer = Producer::new(client, options).await.expect("the producer should be created");
         send_numbers(&producer, 0, 10).await;
-        producer.flush().await.expect("all are appended");
+        producer.flush().await.expect("all records should be appended");
         assert_eq!(values(&broker, 0), expected_numbers(10));
         let seen = broker.state.borrow().versions_seen.clone();
         assert_eq!((seen[&0], seen[&3], seen[&18], seen[&22]), (7, 7, 2, 1));
@@ -245,9 +257,9 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
         |_| {},
         async |client, broker| {
             let options = ProducerOptions { acks: Acks::None, ..one_record_batches() };
-            let producer = Producer::new(client, options).await.expect("a producer");
+            let producer = Producer::new(client, options).await.expect("the producer should be created");
             send_numbers(&producer, 0, 50).await;
-            producer.flush().await.expect("all are sent");
+            producer.flush().await.expect("all records should be sent");
             while broker.state.borrow().produce_count < 50 {
                 tokio::task::yield_now().await;
             }
@@ -265,9 +277,9 @@ async fn persistent_out_of_order_sequence_is_fatal() {
         state.faults = VecDeque::from([ProduceFault::Code(ErrorCode::NotLeaderOrFollower), out_of_order, out_of_order]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 1).await;
-        let error = producer.flush().await.expect_err("it cannot be appended");
+        let error = producer.flush().await.expect_err("the batch should fail to append");
         assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
         assert_eq!(broker.state.borrow().produce_count, 2);
     })
@@ -278,10 +290,10 @@ async fn persistent_out_of_order_sequence_is_fatal() {
 async fn producer_continues_after_unclean_election_loses_records() {
     let prepare = |_: &mut crate::testing::State| {};
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
         let send = async |from, to| {
             send_numbers(&producer, from, to).await;
-            producer.flush().await.expect("all are appended");
+            producer.flush().await.expect("all records should be appended");
         };
         send(0, 3).await;
         let behind = broker.state.borrow().partitions[0].clone();
@@ -305,9 +317,9 @@ async fn out_of_order_batch_already_in_log_is_not_duplicated() {
             VecDeque::from([ProduceFault::CloseAfterAppend, ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber)]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
         send_numbers(&producer, 0, 1).await;
-        let error = producer.flush().await.expect_err("its fate is not known");
+        let error = producer.flush().await.expect_err("a batch with an unknown outcome should fail");
         assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
         assert_eq!(values(&broker, 0), expected_numbers(1));
     })

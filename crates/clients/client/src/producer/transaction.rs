@@ -129,7 +129,7 @@ impl Transactions {
 
     /// Sends InitProducerId with the current ID and epoch to obtain a new epoch.
     pub(super) async fn renew(&self) -> Result<(), Error> {
-        let context = format!("cannot get a producer id for transactional id {}", self.options.id);
+        let context = format!("cannot get a producer ID for transactional ID {}", self.options.id);
         let (id, epoch) = self.producer();
         let attempt = async || {
             let request = |version: i16| InitProducerIdRequest {

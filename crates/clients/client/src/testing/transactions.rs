@@ -37,7 +37,7 @@ impl Broker {
     ) -> Option<Reply> {
         let reply = match key {
             ApiKey::FindCoordinator => {
-                let request = FindCoordinatorRequest::decode(reader, version).expect("a request");
+                let request = FindCoordinatorRequest::decode(reader, version).expect("the request should decode");
                 let coordinator = |key: &std::borrow::Cow<'_, str>| Coordinator {
                     key: key.to_string().into(),
                     node_id: 1,
@@ -52,26 +52,26 @@ impl Broker {
                 )
             }
             ApiKey::InitProducerId => {
-                let request = InitProducerIdRequest::decode(reader, version).expect("a request");
+                let request = InitProducerIdRequest::decode(reader, version).expect("the request should decode");
                 let producer_epoch = if request.transactional_id.is_some() { self.next_epoch("init") } else { 0 };
                 let response = InitProducerIdResponse { producer_id: 77, producer_epoch, ..Default::default() };
                 encode(key, version, id, &response)
             }
             ApiKey::AddPartitionsToTxn => {
-                let request = AddPartitionsToTxnRequest::decode(reader, version).expect("a request");
+                let request = AddPartitionsToTxnRequest::decode(reader, version).expect("the request should decode");
                 encode(key, version, id, &self.add(&request))
             }
             ApiKey::AddOffsetsToTxn => {
-                let request = AddOffsetsToTxnRequest::decode(reader, version).expect("a request");
+                let request = AddOffsetsToTxnRequest::decode(reader, version).expect("the request should decode");
                 self.record_request(format!("add {}", request.group_id));
                 encode(key, version, id, &AddOffsetsToTxnResponse::default())
             }
             ApiKey::TxnOffsetCommit => {
-                let request = TxnOffsetCommitRequest::decode(reader, version).expect("a request");
+                let request = TxnOffsetCommitRequest::decode(reader, version).expect("the request should decode");
                 encode(key, version, id, &self.commit_offsets(&request))
             }
             ApiKey::EndTxn => {
-                let request = EndTxnRequest::decode(reader, version).expect("a request");
+                let request = EndTxnRequest::decode(reader, version).expect("the request should decode");
                 let outcome = if request.committed { "commit" } else { "abort" };
                 let (producer_id, producer_epoch) = if version >= EPOCH_BUMP_MIN_VERSION {
                     (request.producer_id, self.next_epoch(outcome))
@@ -82,7 +82,7 @@ impl Broker {
                 encode(key, version, id, &EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() })
             }
             ApiKey::ShareGroupHeartbeat => {
-                let request = ShareGroupHeartbeatRequest::decode(reader, version).expect("a request");
+                let request = ShareGroupHeartbeatRequest::decode(reader, version).expect("the request should decode");
                 let words = if request.subscribed_topic_names.is_some() { "all of itself" } else { "nothing new" };
                 self.record_request(words.to_owned());
                 let error_code = match self.state.borrow_mut().faults.pop_front() {

@@ -146,7 +146,7 @@ fn record_to_json(topic: &str, by: usize, record: &TestRecord, format: Option<&O
                 key = Some(bytes);
             }
             formatted["k"] = text_json(key);
-            let number = |value: &[u8]| json!(i64::from_be_bytes(value.try_into().expect("a count has 8 bytes")));
+            let number = |value: &[u8]| json!(i64::from_be_bytes(value.try_into().expect("a count should be 8 bytes")));
             formatted["v"] = if format.is_number {
                 record.value.as_deref().map_or(Json::Null, number)
             } else {
@@ -194,7 +194,7 @@ impl StepBuilder<'_> {
                 StepOutput::NumberStream(stream) => stream.to(topic),
                 StepOutput::Windows(stream) => stream.to(topic),
                 StepOutput::WindowedNumberStream(stream) => stream.to(topic),
-                _ => return Err("only a stream is written".to_owned()),
+                _ => return Err("only a stream can be written to a topic".to_owned()),
             }
             return Ok(Some((topic.to_owned(), format)));
         }
@@ -225,7 +225,7 @@ impl StepBuilder<'_> {
             StepOutput::WindowedNumberTable(table) if step["until_close"] == true => {
                 StepOutput::WindowedNumberTable(table.suppress_until_window_closes())
             }
-            _ => return Err(format!("no step {op} of that")),
+            _ => return Err(format!("operator {op} is not supported on this input")),
         };
         self.outputs.push((name, built, format));
         Ok(None)
@@ -242,7 +242,7 @@ impl StepBuilder<'_> {
     /// Returns the result of a named step. Windows and splits are moved out because they can be used only once.
     fn find(&mut self, name: &str) -> Result<StepOutput, String> {
         let found = self.outputs.iter_mut().rev().find(|(known, ..)| known == name);
-        let (_, built, _) = found.ok_or_else(|| format!("no step {name}"))?;
+        let (_, built, _) = found.ok_or_else(|| format!("no step named {name}"))?;
         Ok(match built {
             StepOutput::Stream(stream) => StepOutput::Stream(stream.clone()),
             StepOutput::NumberStream(stream) => StepOutput::NumberStream(stream.clone()),
@@ -268,7 +268,7 @@ impl StepBuilder<'_> {
                 StepOutput::Table(self.builder.versioned_table(topic, store, millis(step, "history")))
             }
             ("global_table", _) => StepOutput::Global(self.builder.global_table(topic)),
-            _ => return Err(format!("no source {op}")),
+            _ => return Err(format!("unknown source operator: {op}")),
         })
     }
 
@@ -299,7 +299,7 @@ impl StepBuilder<'_> {
             "flat_map_values" => stream.flat_map_values(|_, value| split_words(value.as_deref())),
             "merge" => match with {
                 Some(StepOutput::Stream(other)) => stream.merge(&other),
-                _ => return Err("a stream is merged with a stream".to_owned()),
+                _ => return Err("a stream can only be merged with a stream".to_owned()),
             },
             "repartition" => match step["name"].as_str() {
                 Some(name) => stream.named(name).repartition(),
@@ -322,7 +322,7 @@ impl StepBuilder<'_> {
                 return Ok(StepOutput::Group(stream.group_by(move |key, value| select(key, value.as_ref()))));
             }
             "split" => return Ok(StepOutput::Branched(stream.split())),
-            _ => return Err(format!("no step of a stream: {op}")),
+            _ => return Err(format!("unknown stream operator: {op}")),
         }))
     }
 }
@@ -419,7 +419,7 @@ fn join_stream(
                 _ => stream.join(&other, |a, b| join_values(Some(a), Some(b)), windows),
             }
         }
-        _ => return Err("a stream is joined with a stream or table".to_owned()),
+        _ => return Err("a stream can only be joined with a stream or table".to_owned()),
     }))
 }
 
@@ -455,7 +455,9 @@ fn table_step(
             table.suppress(records.map_or(limit, |records| limit.max_records(records)))
         }
         "join" => {
-            let Some(StepOutput::Table(other)) = with else { return Err("a table is joined with a table".to_owned()) };
+            let Some(StepOutput::Table(other)) = with else {
+                return Err("a table can only be joined with a table".to_owned());
+            };
             match (step["key"].as_str(), step["kind"].as_str()) {
                 (Some(key), kind) => {
                     let select = function(key);
@@ -470,7 +472,7 @@ fn table_step(
                 (None, _) => table.join(&other, |a, b| join_values(Some(a), Some(b))),
             }
         }
-        _ => return Err(format!("no step of a table: {op}")),
+        _ => return Err(format!("unknown table operator: {op}")),
     }))
 }
 
@@ -504,7 +506,7 @@ fn group_step(
         "aggregate" => StepOutput::Table(group.aggregate(String::new, add, store(step))),
         "cogroup" => {
             let Some(StepOutput::Group(other)) = with else {
-                return Err("a group is cogrouped with a group".to_owned());
+                return Err("a grouped stream can only be cogrouped with a grouped stream".to_owned());
             };
             let both = group.cogroup(add).cogroup(&other, |_, value: &NullableString, so_far: String| {
                 format!("{so_far}*{}", or_null(value.as_ref()))
@@ -523,7 +525,7 @@ fn group_step(
         _ => match parse_windows(op, step) {
             Some(Windowing::Fixed(windows)) => StepOutput::Windowing(group.windowed_by(windows)),
             Some(Windowing::Sessions(windows)) => StepOutput::Sessions(group.windowed_by_session(windows)),
-            None => return Err(format!("no step of a group: {op}")),
+            None => return Err(format!("unknown grouped stream operator: {op}")),
         },
     })
 }
@@ -544,7 +546,7 @@ fn grouped_table_step(rows: KGroupedTable<String, String>, op: &str, step: &Json
             |_, value, so_far| format!("{so_far}-{value}"),
             store(step),
         )),
-        _ => return Err(format!("no step of grouped rows: {op}")),
+        _ => return Err(format!("unknown grouped table operator: {op}")),
     })
 }
 
@@ -558,7 +560,7 @@ fn window_step(
         "count" => StepOutput::WindowedNumberTable(windows.count(store(step))),
         "reduce" => StepOutput::WindowTable(windows.reduce(reducer(step), store(step))),
         "aggregate" => StepOutput::WindowTable(windows.aggregate(String::new, add, store(step))),
-        _ => return Err(format!("no step of windows: {op}")),
+        _ => return Err(format!("unknown time window operator: {op}")),
     })
 }
 
@@ -573,7 +575,7 @@ fn session_step(
         "count" => StepOutput::WindowedNumberTable(sessions.count(store(step))),
         "reduce" => StepOutput::WindowTable(sessions.reduce(reducer(step), store(step))),
         "aggregate" => StepOutput::WindowTable(sessions.aggregate(String::new, add, merge, store(step))),
-        _ => return Err(format!("no step of sessions: {op}")),
+        _ => return Err(format!("unknown session window operator: {op}")),
     })
 }
 

@@ -35,7 +35,7 @@ pub fn split_words(value: Option<&str>) -> Vec<NullableString> {
     words.into_iter().map(|word| Some(word.to_owned())).collect()
 }
 
-/// Returns the named predicate: `null`, `not_null`, `has:text`, `key:text` or `over:parse_number`.
+/// Returns the named predicate: `null`, `not_null`, `has:text`, `key:text` or `over:number`.
 pub fn predicate(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> bool + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());

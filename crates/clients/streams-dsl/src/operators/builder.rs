@@ -40,8 +40,8 @@ impl Materialized {
         Materialized::default()
     }
 
-    /// Uses a generated name, as Kafka Streams does when an unnamed `Materialized` is passed. A count then consumes two
-    /// name indexes.
+    /// Uses a generated name, as Kafka Streams does when an unnamed `Materialized` is passed. A count then advances the
+    /// counter for generated names twice.
     #[must_use]
     pub fn with_serdes() -> Materialized {
         Materialized { name: None, count_skips_name_index: true }
@@ -52,7 +52,7 @@ impl Materialized {
         self.name.clone().unwrap_or_else(|| graph.generate_name(&format!("{prefix}STATE-STORE-")))
     }
 
-    /// Returns the store name for a count, which may consume an extra name index.
+    /// Returns the store name for a count, which may advance the counter for generated names an extra time.
     pub(crate) fn count_store_name(&self, graph: &mut Graph, prefix: &str) -> String {
         if self.count_skips_name_index {
             graph.generate_name(prefix);
@@ -108,7 +108,7 @@ impl StreamsBuilder {
         let topic_index = graph.topic(&name, false);
         match Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))) {
             Ok(regex) => drop(graph.patterns.insert(topic_index, regex)),
-            Err(error) => graph.set_invalid(format!("the pattern of topics is no regular expression: {error}")),
+            Err(error) => graph.set_invalid(format!("the topic pattern is not a valid regular expression: {error}")),
         }
         drop(graph);
         self.stream(&name)

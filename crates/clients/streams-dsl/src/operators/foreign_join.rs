@@ -353,7 +353,7 @@ impl<K, F> SubscriptionStore<K, F> {
 
     fn prefix(&self, key: &F) -> Vec<u8> {
         let key = encode_key(&self.keys, key);
-        [&u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes()[..], &key].concat()
+        [&u32::try_from(key.len()).expect("a key should be smaller than 4 GiB").to_be_bytes()[..], &key].concat()
     }
 }
 
@@ -499,7 +499,7 @@ impl<K: 'static, A: Datum, B: Datum, R: Datum> RecordOperator<K, Vec<u8>> for Re
     fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, Vec<u8>>) -> ProcessResult {
         let damaged = || {
             TaskError::Record(DeserializationError(
-                "an answer to a subscription is damaged or of another version".to_owned(),
+                "a foreign-key subscription response is corrupt or has an unsupported version".to_owned(),
             ))
         };
         let (version, rest) = record.value.split_first().ok_or_else(damaged)?;

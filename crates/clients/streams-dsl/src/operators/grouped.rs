@@ -478,7 +478,8 @@ struct ChangeSource<K, V>(ChangeForwarder<K, V>);
 impl<K: Datum, V: Datum> Source for ChangeSource<K, V> {
     fn process(&mut self, context: &mut Context<'_>, incoming: InputRecord<'_>) -> ProcessResult {
         let InputRecord { timestamp, headers, .. } = incoming;
-        let missing = || TaskError::Record(DeserializationError("a regrouped row has a key and a value".to_owned()));
+        let missing =
+            || TaskError::Record(DeserializationError("invalid regrouped row: the key or value is null".to_owned()));
         let key = K::decode(incoming.key.ok_or_else(missing)?).map_err(TaskError::Record)?;
         let (new, old) = decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(TaskError::Record)?;
         let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };

@@ -305,7 +305,7 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
         self.tests.borrow_mut().push(test);
         let name = format!("{}{suffix}", self.name);
         let mut graph = self.upstream.graph.borrow_mut();
-        // Kafka Streams consumes a name index here without using it.
+        // Kafka Streams generates a name here without using it, which shifts the numbers of later names.
         graph.generate_name("");
         let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
@@ -355,7 +355,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         let prefix = topic.unwrap_or(&self.name);
         let names = RepartitionNodes::name(&mut graph, prefix);
         let source = names.source.clone();
-        // A stream that is joined twice uses one topic, but Kafka Streams consumes name indexes for both joins.
+        // A stream that is joined twice uses one topic, but Kafka Streams generates node names for both joins.
         let operator = match self.repartition_node.get() {
             Some(operator) if topic.is_none() => operator,
             _ => names.add::<K, V>(&mut graph, self.operator, &self.keys),

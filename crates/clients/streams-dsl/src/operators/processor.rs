@@ -177,7 +177,9 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         for store in stores {
             match graph.stores.iter().position(|known| known.name == *store) {
                 Some(id) => ids.push(id),
-                None => graph.set_invalid(format!("{name} wants the store {store}, which was not made; make it first")),
+                None => {
+                    graph.set_invalid(format!("{name} uses state store {store}, which does not exist; create it first"))
+                }
             }
         }
         let schedules = supplier().schedules().into_iter();

@@ -40,7 +40,7 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
     ///     lines.decode(length).to("lengths");
     /// });
     /// let mut driver = TestDriver::new(&topology?);
-    /// driver.pipe::<String, String>("lines", "a", "four", 0);
+    /// driver.pipe_input::<String, String>("lines", "a", "four", 0);
     /// assert_eq!(driver.read::<String, i64>("lengths"), [("a".to_owned(), 4)]);
     /// # Ok::<(), thalweg_streams_dsl::Invalid>(())
     /// ```

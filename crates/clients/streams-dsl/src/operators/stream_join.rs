@@ -200,7 +200,7 @@ struct JoinStores {
     left: JoinWindowStore,
     right: JoinWindowStore,
     unmatched: Option<OuterJoinStore>,
-    /// Clock that tracks the highest timestamp of either stream.
+    /// Index of the task clock that tracks the highest timestamp of either stream.
     stream_time_clock: usize,
 }
 
@@ -260,8 +260,8 @@ fn add_window_store_node<K: Key, V: Value>(
 struct OuterJoinStore {
     store: usize,
     changelog: usize,
-    /// Clock with the timestamp of a waiting event, before which nothing can expire. It is [`UNKNOWN`] if no event is
-    /// waiting and after a restart.
+    /// Index of the task clock that holds the timestamp of a waiting event, before which nothing can expire. The clock
+    /// is [`UNKNOWN`] if no event is waiting and after a restart.
     ///
     /// As in Kafka Streams, a scan sets it to the timestamp of the last event scanned, so other events may wait longer
     /// than necessary.
@@ -285,12 +285,12 @@ impl OuterJoinStore {
     fn add(self, context: &mut Context<'_>, row: &[u8], is_left: bool, value: &impl Datum, at: Timestamp) {
         const EMPTY: [u8; 5] = [1, 0, 0, 0, 0];
         let mut list = context.rows(self.store).get(row).map_or(EMPTY.to_vec(), |list| list.into_owned());
-        let count: &mut [u8; 4] = (&mut list[1..5]).try_into().expect("a list begins with its count");
+        let count: &mut [u8; 4] = (&mut list[1..5]).try_into().expect("a list should start with its length");
         *count = (u32::from_be_bytes(*count) + 1).to_be_bytes();
         let start = list.len();
         list.extend_from_slice(&[0, 0, 0, 0, u8::from(is_left)]);
         value.encode(&mut list);
-        let length = u32::try_from(list.len() - start - 4).expect("a value is smaller than 4 GiB");
+        let length = u32::try_from(list.len() - start - 4).expect("a value should be smaller than 4 GiB");
         list[start..start + 4].copy_from_slice(&length.to_be_bytes());
         self.put(context, row, Some(&list), at);
         let oldest = &mut context.clocks[self.oldest_time_clock];
@@ -321,7 +321,7 @@ fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// One side of the join: processes events of type `MULTIPLIER` and looks for matches among the other stream's events of type
+/// One side of the join: processes events of type `M` and looks for matches among the other stream's events of type
 /// `O`.
 struct JoinSide<K, M: Value, O: Value, R> {
     other_store: Segments,

@@ -108,7 +108,7 @@ impl<K: Key, A: Value> KStream<K, A> {
             };
             if !stores.iter().all(remembers) {
                 graph.set_invalid(format!(
-                    "{name}: events can only wait for a versioned table whose history is as long"
+                    "{name}: a join grace period requires a versioned table whose history is at least as long"
                 ));
             }
             let store = graph.store(&format!("{name}-Buffer"), StoreKind::KeyValue);

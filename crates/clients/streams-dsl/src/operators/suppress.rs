@@ -119,7 +119,7 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
 #[derive(Clone, Copy)]
 struct Buffer {
     store: usize,
-    /// Clock that tracks the highest timestamp of a change.
+    /// Index of the task clock that tracks the highest timestamp of a change.
     stream_time_clock: usize,
 }
 
@@ -155,7 +155,9 @@ const COUNTS_KEY: &[u8] = &[2];
 
 /// Returns the number of buffered changes and bytes.
 fn count_and_bytes(rows: &Rows) -> (i64, i64) {
-    let counts = rows.get(COUNTS_KEY).map(|counts| u128::from_be_bytes(counts[..].try_into().expect("two numbers")));
+    let counts = rows.get(COUNTS_KEY).map(|counts| {
+        u128::from_be_bytes(counts[..].try_into().expect("the counts row should hold two 8-byte numbers"))
+    });
     counts.map_or((0, 0), |counts| ((counts >> 64) as i64, counts as i64))
 }
 

@@ -318,9 +318,9 @@ pub(crate) struct WindowAggregateParts<K, V, A> {
     pub(crate) keys: SharedKeyCodec<K>,
     pub(crate) functions: AggregateFunctions<K, V, A>,
     pub(crate) emit: EmitStrategy,
-    /// Clock that tracks the highest event timestamp.
+    /// Index of the task clock that tracks the highest event timestamp.
     pub(crate) stream_time_clock: usize,
-    /// Clock that tracks the time up to which closed windows have been emitted (emit-on-close only).
+    /// Index of the task clock that tracks the time up to which closed windows have been emitted (emit-on-close only).
     pub(crate) emitted_clock: usize,
     pub(crate) sends_old: bool,
 }

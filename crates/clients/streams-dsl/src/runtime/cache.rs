@@ -30,7 +30,7 @@ struct StoreCache {
 
 impl StoreCache {
     fn find(&mut self, row: &[u8]) -> Option<&mut PendingChange> {
-        let index = self.indexes.get(row)??.try_into().expect("a stored index is a complete usize");
+        let index = self.indexes.get(row)??.try_into().expect("a stored index should be the size of a usize");
         Some(&mut self.pending[usize::from_ne_bytes(index)])
     }
 }

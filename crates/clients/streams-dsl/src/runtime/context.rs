@@ -58,7 +58,7 @@ impl Context<'_> {
         self.stores[store].as_mut().expect("a task has the stores that its operators are connected to")
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`ChangeForwarder::tell`].
+    /// Sets or deletes a row whose change is then emitted with [`ChangeForwarder::emit`].
     pub(crate) fn set(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
         let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
@@ -96,7 +96,7 @@ impl Context<'_> {
         *self.dropped_records += 1;
     }
 
-    /// Returns the envelope for a changelog record, which goes to the partition with this task's number.
+    /// Returns the envelope for a changelog record, which goes to this task's partition of the changelog.
     pub(crate) fn change<'a>(&self, topic: usize, timestamp: Timestamp, headers: &'a Headers) -> Envelope<'a> {
         Envelope { topic, partition: Some(self.partition), timestamp, headers }
     }

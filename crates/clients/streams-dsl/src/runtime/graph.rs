@@ -89,7 +89,7 @@ pub(crate) struct Graph {
     pub(crate) patterns: BTreeMap<usize, Regex>,
     /// Timestamp extractors by topic name or pattern, as the user gave it.
     pub(crate) extractors: BTreeMap<String, TimestampExtractor>,
-    /// The number of clocks that the operators use.
+    /// The number of clocks: per-task values, mostly timestamps, that operators track outside their stores.
     pub(crate) clock_count: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
     pub(crate) copartitioned: Vec<BTreeSet<String>>,
@@ -128,7 +128,7 @@ impl Graph {
         self.invalid.get_or_insert(Invalid(reason));
     }
 
-    /// Generates a name from `prefix` and the next name index.
+    /// Generates a name from `prefix` and the next name index, the running number in generated names.
     pub(crate) fn generate_name(&mut self, prefix: &str) -> String {
         self.next_name_index += 1;
         format!("{prefix}{:010}", self.next_name_index - 1)
@@ -317,7 +317,7 @@ pub(crate) enum Role {
 pub(crate) struct ScheduledNode {
     pub(crate) node: usize,
     pub(crate) schedule: Schedule,
-    /// Clock that holds the next punctuation time.
+    /// Index of the task clock that holds the next punctuation time.
     pub(crate) next: usize,
 }
 
@@ -376,7 +376,7 @@ impl Writer<'_> {
         if self.nodes.iter().any(is_duplicate) {
             let topic = &self.graph.topics[topic].name;
             self.set_invalid(format!(
-                "topic {topic} is read as a stream and as a table, or as two tables; read it once, and use that twice"
+                "topic {topic} is read as both a stream and a table, or as two tables; read it once and reuse the result"
             ));
         }
     }
@@ -408,11 +408,14 @@ impl Writer<'_> {
 
     fn node(&mut self, name: &str, parents: &[String], stores: &[usize], role: Role) {
         if self.nodes.iter().any(|node| node.name == name) {
-            self.set_invalid(format!("two operators are named {name}; give one of them another name"));
+            self.set_invalid(format!("two operators are named {name}; rename one of them"));
         }
         let id = self.nodes.len();
         let find = |parent: &String| self.nodes.iter().position(|node| node.name == *parent);
-        let parents: Vec<usize> = parents.iter().map(|name| find(name).expect("parents are written first")).collect();
+        let parents: Vec<usize> = parents
+            .iter()
+            .map(|name| find(name).expect("parent nodes should be written before their children"))
+            .collect();
         for &parent in &parents {
             self.nodes[parent].children.push(id);
         }

@@ -52,7 +52,7 @@ impl<K: 'static, V: Value> Source for TypedSource<K, V> {
         let key = incoming.key.map(|key| self.keys.decode(key)).transpose().map_err(unreadable)?;
         let value = incoming.value.map(V::NonNull::decode).transpose().map_err(unreadable)?;
         let null = || {
-            DeserializationError("the value is null; read the topic with values of type Option to see nulls".to_owned())
+            DeserializationError("the value is null; use an Option value type to read nulls from the topic".to_owned())
         };
         let value = V::from_nullable(value).ok_or_else(null).map_err(unreadable)?;
         self.next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })

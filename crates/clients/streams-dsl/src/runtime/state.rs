@@ -25,7 +25,7 @@ pub(crate) trait View<K, V>: Send + Sync {
     /// Returns the current row and its timestamp.
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError>;
 
-    /// Returns the row as of `with_timestamp`, or the current row if the store is not versioned.
+    /// Returns the row as of the given timestamp, or the current row if the store is not versioned.
     fn get_as_of(&self, context: &Context<'_>, key: &K, _at: Timestamp) -> Result<Option<(V, Timestamp)>, TaskError> {
         self.get(context, key)
     }
@@ -66,7 +66,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
         context.rows(self.store).get(key).map(|row| decode_timestamped(&row)).transpose()
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With
+    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::emit`]. With
     /// a cache, the changelog write is deferred until the change is flushed.
     pub(crate) fn set(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         if context.cache.is_none() {
@@ -109,7 +109,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
 
 /// Decodes a row that consists of a timestamp followed by a value.
 pub(crate) fn decode_timestamped<V: Datum>(row: &[u8]) -> Result<(V, Timestamp), TaskError> {
-    let (time, value) = row.split_first_chunk().expect("rows start with 8 bytes of timestamp");
+    let (time, value) = row.split_first_chunk().expect("a row should start with an 8-byte timestamp");
     Ok((V::decode(value).map_err(decode_error)?, Timestamp(i64::from_be_bytes(*time))))
 }
 
@@ -134,9 +134,9 @@ impl<K, V: Datum> View<K, V> for GlobalState<K, V> {
 pub(crate) struct Segments {
     pub(crate) store: usize,
     changelog: usize,
-    /// Clock that tracks the highest timestamp of a row.
+    /// Index of the task clock that tracks the highest timestamp of a row.
     max_timestamp_clock: usize,
-    /// How far behind `seen` a row may be and still be readable, in milliseconds.
+    /// How far behind the highest timestamp a row may be and still be readable, in milliseconds.
     retention_ms: i64,
     interval_ms: i64,
 }
@@ -208,7 +208,7 @@ impl Segments {
         }
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With
+    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::emit`]. With
     /// a cache, the changelog write is deferred until the change is flushed.
     pub(crate) fn set(
         self,
@@ -290,7 +290,7 @@ pub(crate) fn encode_version(value: Option<&[u8]>) -> Vec<u8> {
 /// A versioned key-value store, which retains past versions for a limited time.
 pub(crate) struct VersionedState<K, V> {
     rows: KeyValueState<K, V>,
-    /// Clock that tracks the highest timestamp of a version.
+    /// Index of the task clock that tracks the highest timestamp of a version.
     max_timestamp_clock: usize,
     history_ms: i64,
 }
@@ -356,7 +356,7 @@ impl<K, V: Datum> VersionedState<K, V> {
         let rows = context.rows_mut(self.rows.store);
         rows.put(&row, Some(&[&version]));
         let versions = rows.range(&first, &last);
-        // The version that was valid at the horizon is still needed, but earlier ones are not.
+        // The version that was valid at the start of the history retention is still needed, but earlier ones are not.
         let is_old = |(row, _): &&Row| row.last_chunk().is_some_and(|time| i64::from_be_bytes(*time) <= horizon);
         let old = versions.iter().take_while(is_old).count();
         versions.iter().take(old.saturating_sub(1)).for_each(|(row, _)| rows.put(row, None));

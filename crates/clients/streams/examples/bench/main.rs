@@ -33,7 +33,7 @@ fn build_topology(operation: &str, builder: &StreamsBuilder) {
             let rows = builder.materialized_table::<String, String>(TOPICS[1], Materialized::from("rows"));
             records.join_table(&rows, |left, right| format!("{left}{right}")).to(TOPICS[2]);
         }
-        other => panic!("{other} is none of map, count, windowed and join"),
+        other => panic!("unknown operation {other}: expected map, count, windowed or join"),
     }
 }
 

@@ -35,7 +35,7 @@ impl Process {
         let mut ticker = tokio::time::interval(POLL_INTERVAL);
         while !self.has_read(admin, topic).await? {
             if let Some(status) = self.child.try_wait().map_err(|error| self.failed(&error))? {
-                return Err(Error::Invalid(format!("{} has ended: {status}", self.name)));
+                return Err(Error::Invalid(format!("{} exited: {status}", self.name)));
             }
             ticker.tick().await;
         }

@@ -26,7 +26,9 @@ pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<
     let (_, end) = client.offset_range(&topic, 0, Isolation::ReadUncommitted).await?;
     let expected = end.unsigned_abs() - rows + 1;
     if count? != expected.to_be_bytes() {
-        return Err(Error::Invalid(format!("the first result after the restart is not the count {expected}")));
+        return Err(Error::Invalid(format!(
+            "the first result after the restart is not the expected count of {expected}"
+        )));
     }
     println!("{rows:>9} rows  counting {before}  restart {cost}  first result {first:>6} ms");
     Ok(())

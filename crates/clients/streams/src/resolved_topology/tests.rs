@@ -8,7 +8,7 @@ fn resolve_internal_topics(
     counts: &[(&str, i32)],
     define: impl FnOnce(&StreamsBuilder),
 ) -> Result<Vec<(String, i32, String)>, Error> {
-    let topology = Topology::build("app", define).expect("a topology");
+    let topology = Topology::build("app", define).expect("the topology should be valid");
     let count = |name: &str| counts.iter().find(|(topic, _)| *topic == name).map(|(_, count)| *count);
     let layout = ResolvedTopology::new(&topology, count)?;
     let words = layout.internal.iter().map(|topic| {
@@ -25,12 +25,12 @@ fn internal_topics_match_kafka_streams() {
         words.count("all").to_stream().to("out");
         let _windowed = words.windowed_by(TimeWindows::of_size(Duration::from_secs(60))).count("minutes");
     });
-    let topics = topics.expect("a layout");
+    let topics = topics.expect("the internal topics should resolve");
     let delete = "cleanup.policy=delete message.timestamp.type=CreateTime retention.ms=-1 segment.bytes=52428800";
     assert!(
         topics.iter().filter(|topic| topic.0.ends_with("-repartition")).all(|topic| topic.1 == 4 && topic.2 == delete)
     );
-    let find = |name: &str| topics.iter().find(|topic| topic.0 == name).expect("it is made");
+    let find = |name: &str| topics.iter().find(|topic| topic.0 == name).expect("the internal topic should exist");
     assert_eq!(find("app-all-changelog").2, "cleanup.policy=compact message.timestamp.type=CreateTime");
     let windowed = &find("app-minutes-changelog").2;
     assert!(windowed.starts_with("cleanup.policy=compact,delete message.timestamp.type=CreateTime retention.ms="));
@@ -46,9 +46,12 @@ fn joined_topics_must_be_copartitioned() {
             a.join(&b, |left, right| format!("{left}{right}"), windows).to("out");
         }
     };
-    let error = resolve_internal_topics(&[("a", 2), ("b", 3)], join(false)).expect_err("they differ").to_string();
+    let error = resolve_internal_topics(&[("a", 2), ("b", 3)], join(false))
+        .expect_err("different partition counts should be rejected")
+        .to_string();
     assert!(error.contains("a has 2, b has 3"), "{error}");
-    let topics = resolve_internal_topics(&[("a", 2), ("b", 3)], join(true)).expect("ours follows");
+    let topics = resolve_internal_topics(&[("a", 2), ("b", 3)], join(true))
+        .expect("the repartition topic should adopt the partition count");
     assert!(topics.iter().all(|(_, partitions, _)| *partitions == 3), "{topics:?}");
 }
 
@@ -64,15 +67,16 @@ fn foreign_key_join_topics_take_partition_counts_from_tables() {
             .to_stream()
             .to("out");
     });
-    let topics = topics.expect("a layout");
-    let size = |part: &str| topics.iter().find(|topic| topic.0.contains(part)).expect("it is made").1;
+    let topics = topics.expect("the internal topics should resolve");
+    let size =
+        |part: &str| topics.iter().find(|topic| topic.0.contains(part)).expect("the internal topic should exist").1;
     assert_eq!((size("SUBSCRIPTION-REGISTRATION"), size("SUBSCRIPTION-RESPONSE")), (3, 2));
 }
 
 #[test]
 fn error_lists_missing_source_topics() {
     let error = resolve_internal_topics(&[], |builder| builder.stream::<String, String>("rides").to("out"))
-        .expect_err("none is there");
+        .expect_err("a missing source topic should be rejected");
     assert_eq!(error.to_string(), "the application reads topics that do not exist; create them: rides");
 }
 

@@ -174,7 +174,9 @@ fn keyspace_options() -> KeyspaceCreateOptions {
 
 fn failed(dir: &Path, error: &fjall::Error) -> Error {
     let dir = dir.display();
-    Error::State(format!("cannot use the state in {dir}: {error}; delete the folder to restore it from changelogs"))
+    Error::State(format!(
+        "cannot use the state in {dir}: {error}; delete the directory to restore the state from changelogs"
+    ))
 }
 
 /// Parses the task ID from a store name such as `0_3/counts`.
@@ -193,9 +195,10 @@ mod tests {
     #[test]
     fn stores_share_memory_limit_without_losing_rows() {
         let (scratch, memory) = (TempDir::new("budget"), Memory { bytes_max: 256 * 1024, threads: 1 });
-        let files = StateDatabase::open(&scratch, memory).expect("a folder");
+        let files = StateDatabase::open(&scratch, memory).expect("the database should open");
         let disk = Disk::new(files.clone(), String::new(), &DiskErrorSlot::default());
-        let mut stores = ["a", "b", "c"].map(|name| disk.store(name, Uuid::ONE, &[Offset(0)]).expect("it opens"));
+        let mut stores =
+            ["a", "b", "c"].map(|name| disk.store(name, Uuid::ONE, &[Offset(0)]).expect("the store should open"));
         for store in &mut stores {
             for key in 0..=u8::MAX {
                 let mut changes = StoreChanges::default();

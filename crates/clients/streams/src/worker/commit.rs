@@ -101,10 +101,14 @@ impl Worker {
                     let (topic, message) = (topic.clone(), message.clone());
                     return Err(Error::Record { topic, partition: *partition, offset: *offset, message });
                 }
-                ErrorPolicy::Skip => tracing::warn!("{topic}-{partition} at offset {offset} is left out: {message}"),
+                ErrorPolicy::Skip => {
+                    tracing::warn!("skipping the record in {topic}-{partition} at offset {offset}: {message}")
+                }
                 to_topic @ ErrorPolicy::DeadLetter(_) => {
                     let name = to_topic.topic(&self.shared.application).expect("the dead-letter policy has a topic");
-                    tracing::warn!("{topic}-{partition} at offset {offset} goes to {name}: {message}");
+                    tracing::warn!(
+                        "sending the record in {topic}-{partition} at offset {offset} to dead-letter topic {name}: {message}"
+                    );
                     if !self.dead_letter_topics.contains(&name) {
                         topics::ensure_single_partition_topic(&self.client, &name, &[], options).await?;
                         self.dead_letter_topics.insert(name.clone());
@@ -177,7 +181,7 @@ impl Worker {
 
     /// Periodically deletes the records below the committed offsets from repartition topics, in the background.
     ///
-    /// The read position is no safe limit: transaction markers and aborted records move it without causing a commit.
+    /// The read position is not a safe limit: transaction markers and aborted records move it without causing a commit.
     pub(super) fn purge_repartition_topics(&mut self) {
         if self.purged_at.elapsed() < self.shared.options.purge_interval {
             return;

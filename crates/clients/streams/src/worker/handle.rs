@@ -123,7 +123,7 @@ impl Handle {
     }
 
     fn running(&self) -> Result<Arc<AppShared>, Error> {
-        self.shared().ok_or_else(|| Error::State("the application does not run".to_owned()))
+        self.shared().ok_or_else(|| Error::State("the application is not running".to_owned()))
     }
 }
 

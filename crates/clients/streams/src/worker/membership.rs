@@ -4,14 +4,14 @@
 //! thread that finds no other member processes all tasks in the meantime:
 //!
 //! ```text
-//! this thread                                        another one, which comes meanwhile
+//! this thread                                        another thread that joins meanwhile
 //! sends JoinGroup
-//! takes the transactional id of those that are alone
-//! sees no other member, and begins
+//! initializes the shared transactional ID
+//! sees no other member and starts processing
 //!                                                    sends JoinGroup
-//! is answered, and commits                           is answered
-//!                                                    takes that transactional id
-//! opens the tasks that it is given                   opens its tasks
+//! receives its response and commits                  receives its response
+//!                                                    initializes the shared transactional ID
+//! opens its assigned tasks                           opens its assigned tasks
 //! ```
 //!
 //! The shared transactional ID preserves exactly-once processing: once another thread has initialized it, this one is
@@ -58,7 +58,7 @@ pub(super) struct ThreadMembership {
     background_join: Option<BackgroundJoin>,
     /// Whether the thread has not yet checked for other members.
     pub(super) is_new: bool,
-    /// Whether the thread is in a streams group and uses the producer for running alone.
+    /// Whether the thread is the only member of a streams group and uses the producer with the shared transactional ID.
     pub(super) is_sole_streams_member: bool,
     /// Whether the thread has settled on the classic protocol.
     is_classic: bool,
@@ -86,7 +86,7 @@ impl AppShared {
         Ok(Membership::new(client.clone(), options, self.assignor()?))
     }
 
-    /// Returns a producer for running alone if this thread is the group's only member.
+    /// Returns a producer with the shared transactional ID if this thread is the group's only member.
     pub(super) async fn sole_member_producer(&self, client: &Client, number: usize) -> Option<Producer> {
         self.try_sole_member_producer(client, number).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "thread {number} is waiting for its group");

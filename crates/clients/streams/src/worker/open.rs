@@ -79,7 +79,7 @@ impl Worker {
         ends: &ChangelogEndOffsets,
     ) -> Result<ActiveTask, Error> {
         let mut stores = self.open_stores(id, ends)?;
-        let open = |name: &str| stores.remove(name).expect("a sub-topology names all of its stores");
+        let open = |name: &str| stores.remove(name).expect("the subtopology should list all of its stores");
         let task = Task::new(&self.shared.topology, id.subtopology, PartitionId(id.partition), clocks, open);
         Ok(ActiveTask::new(id, task, inputs))
     }
@@ -147,6 +147,6 @@ impl Worker {
 fn topology_mismatch_error(application: &str, topic: &str) -> Error {
     Error::Invalid(format!(
         "the leader of group {application} runs a different topology: it assigned {topic}, which this instance does \
-         not read; stop the old instances first, or use a different application id for the new topology"
+         not read; stop the old instances first, or use a different application ID for the new topology"
     ))
 }

@@ -62,8 +62,8 @@ impl Worker {
         self.membership.streams = None;
         if self.shared.options.group_protocol == GroupProtocol::Streams {
             return Err(Error::Invalid(format!(
-                "{error}; a streams group needs Kafka 4.2 or later, and members with one topology: stop the other \
-                 instances, or leave group.protocol out"
+                "{error}; a streams group requires Kafka 4.2 or later and the same topology on all members: stop the \
+                 other instances, or unset group.protocol"
             )));
         }
         tracing::info!("thread {} is falling back to a classic group: {error}", self.thread_index);
@@ -146,8 +146,9 @@ impl TopologyDescriber<'_> {
     fn internal(&self, topic: usize) -> wire::TopicInfo<'static> {
         let name = self.name(topic);
         let internal = self.resolved.internal.iter().find(|internal| *internal.name == *name);
-        let configs =
-            internal.expect("the layout has each internal topic").configs_with_overrides(&self.options.topic_configs);
+        let configs = internal
+            .expect("the resolved topology should list every internal topic")
+            .configs_with_overrides(&self.options.topic_configs);
         let config = |(key, value): (String, String)| wire::KeyValue {
             key: Cow::Owned(key),
             value: Cow::Owned(value),
@@ -187,8 +188,8 @@ mod tests {
             let events = builder.stream::<String, String>("events").select_key(|_, value| value.clone());
             events.join_table(&rows, |event, row| format!("{event}{row}")).to("out");
         });
-        let topology = topology.expect("a sound topology");
-        let layout = ResolvedTopology::new(&topology, |_| Some(2)).expect("its topics fit");
+        let topology = topology.expect("the topology should be valid");
+        let layout = ResolvedTopology::new(&topology, |_| Some(2)).expect("the topology should resolve");
         let described =
             TopologyDescriber { topology: &topology, resolved: &layout, options: &StreamsOptions::default() }
                 .topology();

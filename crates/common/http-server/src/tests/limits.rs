@@ -80,7 +80,7 @@ impl Server {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(600), reached).await.expect("the memory in use changes");
+        tokio::time::timeout(Duration::from_secs(600), reached).await.expect("the memory in use should change");
     }
 }
 

@@ -109,10 +109,7 @@ impl<P: Pool> ReceiveBuffer<P> {
         let size = i32::from_be_bytes(*size);
         match usize::try_from(size) {
             Ok(bytes) if bytes > 0 && bytes <= self.frame_bytes_max => Ok(Some(bytes)),
-            _ => {
-                Err(format!("a frame of {size} bytes is not between 1 and the limit of {}", self.frame_bytes_max)
-                    .into())
-            }
+            _ => Err(format!("invalid frame size {size}: must be between 1 and {} bytes", self.frame_bytes_max).into()),
         }
     }
 

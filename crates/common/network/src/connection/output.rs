@@ -129,7 +129,7 @@ impl Output {
                 }
                 // The offloaded send was canceled before it started.
                 Err(error) if error.is_cancelled() => {}
-                Err(error) => return Err(Some(format!("failed to send a reply: {error}"))),
+                Err(error) => return Err(Some(format!("failed to send a response: {error}"))),
             }
         }
         while !self.is_empty() {
@@ -406,11 +406,11 @@ fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), St
 }
 
 fn unexpected_eof_error(position: u64, left: usize) -> SendError {
-    SendError::File(format!("a file ended at {position}, {left} bytes before the end of its reply"))
+    SendError::File(format!("a file ended at position {position}, {left} bytes short of what the response needs"))
 }
 
 fn file_read_error(position: u64, error: &io::Error) -> SendError {
-    SendError::File(format!("failed to read a file at position {position} for a reply: {error}"))
+    SendError::File(format!("failed to read a file at position {position} for a response: {error}"))
 }
 
 fn socket_error(error: io::Error) -> SendError {

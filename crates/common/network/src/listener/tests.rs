@@ -101,7 +101,7 @@ impl Service for ScriptedService {
                 files: self.files.borrow().iter().map(file_splice).collect(),
                 ..OutgoingResponse::from_bytes(self.header.borrow().clone())
             }),
-            _ => Reply::Close("told to".to_owned()),
+            _ => Reply::Close("scripted close".to_owned()),
         }
     }
 
@@ -137,14 +137,14 @@ fn file_splice((at, file, position, len): &PositionedFileRange) -> FileSplice {
 }
 
 fn with_size_prefix(body: &[u8]) -> Vec<u8> {
-    let mut bytes = i32::try_from(body.len()).expect("a short frame").to_be_bytes().to_vec();
+    let mut bytes = i32::try_from(body.len()).expect("the frame length should fit in an i32").to_be_bytes().to_vec();
     bytes.extend_from_slice(body);
     bytes
 }
 
 async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let len = stream.read_i32().await?;
-    let mut body = vec![0; usize::try_from(len).expect("a valid size")];
+    let mut body = vec![0; usize::try_from(len).expect("the size should not be negative")];
     stream.read_exact(&mut body).await?;
     Ok(body)
 }
@@ -170,7 +170,7 @@ struct RunningListener {
 
 impl RunningListener {
     async fn connect(&self) -> TcpStream {
-        TcpStream::connect(self.address).await.expect("the listener accepts")
+        TcpStream::connect(self.address).await.expect("the listener should accept the connection")
     }
 }
 
@@ -181,7 +181,8 @@ async fn with_listener<F: Future>(
 ) -> F::Output {
     LocalSet::new()
         .run_until(async move {
-            let listener = Listener::bind("127.0.0.1:0".parse().expect("an address"), options).expect("loopback");
+            let listener =
+                Listener::bind("127.0.0.1:0".parse().expect("the address should parse"), options).expect("loopback");
             let address = listener.local_addr().expect("bound");
             let (shutdown_trigger, shutdown) = ShutdownTrigger::new();
             let (acceptor, loops) = listener.split(2);
@@ -199,17 +200,19 @@ async fn with_listener<F: Future>(
 
 #[test]
 fn local_connections_are_unpaced_and_remote_use_system_default() {
-    let socket = || socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
-    let name = |socket: &socket2::Socket| socket.tcp_congestion().expect("Linux tells");
+    let socket = || {
+        socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("the socket should be created")
+    };
+    let name = |socket: &socket2::Socket| socket.tcp_congestion().expect("the congestion control should be readable");
     // A system without BBR does not pace, so its algorithm is left unchanged.
     let (plain, paced) = (socket(), socket());
-    plain.set_tcp_congestion(UNPACED_ALGORITHM).expect("every kernel has it");
+    plain.set_tcp_congestion(UNPACED_ALGORITHM).expect("every kernel should support this algorithm");
     assert_eq!(disable_pacing(&plain), None);
     if paced.set_tcp_congestion(PACED_ALGORITHM_PREFIX).is_ok() {
         assert_eq!(disable_pacing(&paced).as_deref(), Some(PACED_ALGORITHM_PREFIX));
         assert!(name(&paced).starts_with(UNPACED_ALGORITHM));
     }
-    let local = "10.0.0.1:9092".parse().expect("an address");
+    let local = "10.0.0.1:9092".parse().expect("the address should parse");
     for (remote, expected) in [
         ("127.0.0.1:5", true),
         ("10.0.0.1:5", true),
@@ -218,13 +221,17 @@ fn local_connections_are_unpaced_and_remote_use_system_default() {
         ("10.0.0.2:5", false),
         ("[2001:db8::1]:5", false),
     ] {
-        assert_eq!(is_local(to_canonical_addr(remote.parse().expect("an address")), local), expected, "{remote}");
+        assert_eq!(
+            is_local(to_canonical_addr(remote.parse().expect("the address should parse")), local),
+            expected,
+            "{remote}"
+        );
     }
 }
 
 #[test]
 fn reserve_wildcard_binds_ipv6_and_ipv4() {
-    let listener = Listener::reserve_wildcard(0, options()).expect("a free port");
+    let listener = Listener::reserve_wildcard(0, options()).expect("a free port should be reserved");
     listener.listen_handle().and_then(ReservedSocket::listen).expect("listening");
     let bound = listener.local_addr().expect("bound");
     assert!(bound.ip().is_unspecified());
@@ -236,7 +243,7 @@ fn reserve_wildcard_binds_ipv6_and_ipv4() {
     for address in reached {
         std::net::TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
     }
-    let in_use = Listener::reserve_wildcard(bound.port(), options()).err().expect("the port is taken");
+    let in_use = Listener::reserve_wildcard(bound.port(), options()).err().expect("the port should already be in use");
     assert_eq!(in_use.kind(), io::ErrorKind::AddrInUse);
 }
 
@@ -263,15 +270,15 @@ async fn responses_keep_request_order_when_one_is_delayed() {
             .write_all(&bodies.iter().flat_map(|body| with_size_prefix(body)).collect::<Vec<_>>())
             .await
             .expect("writes");
-        assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"e1");
+        assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"e1");
         while service.calls.get() < 6 {
             tokio::task::yield_now().await;
         }
-        assert!(stream.try_read(&mut [0; 1]).is_err(), "nothing overtakes the late reply");
-        assert_eq!(service.pipelined_calls.get(), 5, "each frame but the last came with a later one");
+        assert!(stream.try_read(&mut [0; 1]).is_err(), "no response should overtake the delayed one");
+        assert_eq!(service.pipelined_calls.get(), 5, "every frame but the last should have a later one buffered");
         gate.open();
         for expected in [&b"l2"[..], b"e4", b"l5", b"e6"] {
-            assert_eq!(read_frame(&mut stream).await.expect("a reply"), expected);
+            assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), expected);
         }
     })
     .await;
@@ -284,15 +291,19 @@ async fn frame_may_be_split_at_any_byte() {
             [with_size_prefix(b"e-first"), with_size_prefix(b"e-second-one"), with_size_prefix(b"e3")].concat();
         for split in 0..=bytes.len() {
             let mut stream = running.connect().await;
-            stream.set_nodelay(true).expect("an option");
+            stream.set_nodelay(true).expect("the socket option should be set");
             stream.write_all(&bytes[..split]).await.expect("writes");
             // A round trip on another connection of the same thread ensures that the first part has been read.
             let mut other = running.connect().await;
             other.write_all(&with_size_prefix(b"e")).await.expect("writes");
-            read_frame(&mut other).await.expect("a reply");
+            read_frame(&mut other).await.expect("a response should arrive");
             stream.write_all(&bytes[split..]).await.expect("writes");
             for expected in [&b"e-first"[..], b"e-second-one", b"e3"] {
-                assert_eq!(read_frame(&mut stream).await.expect("a reply"), expected, "split at {split}");
+                assert_eq!(
+                    read_frame(&mut stream).await.expect("a response should arrive"),
+                    expected,
+                    "split at {split}"
+                );
             }
         }
     })
@@ -308,14 +319,14 @@ async fn frames_larger_than_buffer_are_echoed_intact() {
             let (mut reader, mut writer) = stream.split();
             let bytes = with_size_prefix(&body);
             let read = async {
-                let size = reader.read_i32().await.expect("a size");
-                let mut back = vec![0; usize::try_from(size).expect("a valid size")];
-                reader.read_exact(&mut back).await.expect("a body");
+                let size = reader.read_i32().await.expect("the size should be read");
+                let mut back = vec![0; usize::try_from(size).expect("the size should not be negative")];
+                reader.read_exact(&mut back).await.expect("the body should be read");
                 back
             };
             let (sent, back) = tokio::join!(writer.write_all(&bytes), read);
             sent.expect("writes");
-            assert!(back == body, "{len} bytes came back changed");
+            assert!(back == body, "the echo of {len} bytes differs from the request");
         }
     })
     .await;
@@ -331,10 +342,10 @@ async fn s02_invalid_frame_size_closes_only_its_connection() {
             bad.write_all(&[with_size_prefix(b"e-before"), size.to_be_bytes().to_vec(), b"e / HTTP".to_vec()].concat())
                 .await
                 .expect("writes");
-            assert_eq!(read_frame(&mut bad).await.expect("the reply before"), b"e-before");
+            assert_eq!(read_frame(&mut bad).await.expect("the earlier response should arrive"), b"e-before");
             assert!(is_closed(&mut bad).await, "size {size}");
             good.write_all(&with_size_prefix(b"e")).await.expect("writes");
-            assert_eq!(read_frame(&mut good).await.expect("a reply"), b"e");
+            assert_eq!(read_frame(&mut good).await.expect("a response should arrive"), b"e");
         }
     })
     .await;
@@ -357,10 +368,10 @@ async fn rejected_frame_closes_connection_after_earlier_responses() {
             tokio::task::yield_now().await;
         }
         gate.open();
-        assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"l1");
-        assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"e2");
+        assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"l1");
+        assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"e2");
         assert!(is_closed(&mut stream).await);
-        assert_eq!(service.calls.get(), 3, "nothing after it is handled");
+        assert_eq!(service.calls.get(), 3, "no later frame should be handled");
     })
     .await;
 }
@@ -400,9 +411,9 @@ async fn shutdown_completes_in_flight_requests_and_accepts_no_more() {
         assert!(is_closed(&mut idle).await);
         stream.write_all(&with_size_prefix(b"e-too-late")).await.expect("writes");
         gate.open();
-        assert_eq!(read_frame(&mut stream).await.expect("the reply in flight"), b"l1");
+        assert_eq!(read_frame(&mut stream).await.expect("the in-flight response should arrive"), b"l1");
         assert!(is_closed(&mut stream).await);
-        running.join_handle.await.expect("no panic");
+        running.join_handle.await.expect("the task should not panic");
         assert_eq!(service.calls.get(), 1);
     })
     .await;
@@ -419,7 +430,7 @@ async fn shutdown_respects_its_deadline() {
         }
         let started = tokio::time::Instant::now();
         running.shutdown_trigger.start(Duration::from_secs(5));
-        running.join_handle.await.expect("no panic");
+        running.join_handle.await.expect("the task should not panic");
         assert_eq!(started.elapsed().as_secs(), 5);
         assert_eq!(service.gate.dropped_waiters.get(), 1);
     })

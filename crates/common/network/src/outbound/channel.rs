@@ -93,7 +93,7 @@ pub enum ChannelError {
         is_refused: bool,
     },
     /// The request timed out, and the channel is closed.
-    #[error("{address} did not answer {api} within {millis} ms")]
+    #[error("{address} did not respond to {api} within {millis} ms")]
     Timeout {
         /// The broker.
         address: SocketAddr,
@@ -103,7 +103,7 @@ pub enum ChannelError {
         millis: u128,
     },
     /// The connection closed. Whether the request was executed is unknown.
-    #[error("the connection to {address} ended: {reason}")]
+    #[error("the connection to {address} was closed: {reason}")]
     Closed {
         /// The broker.
         address: SocketAddr,
@@ -128,7 +128,7 @@ pub enum ChannelError {
         error: EncodeError,
     },
     /// The response is malformed.
-    #[error("the {api} response cannot be read: {error}")]
+    #[error("failed to decode the {api} response: {error}")]
     Decode {
         /// The API of the response.
         api: &'static str,
@@ -494,7 +494,7 @@ impl ResponseBody {
         let mut reader = Reader::new(&bytes[task::SIZE_BYTES..]);
         let read = frame::decode_response_header(&mut reader, key, version)
             .map_err(|error| ChannelError::Decode { api: key.name(), error })?;
-        assert_eq!(read, correlation_id, "the connection's task matches responses to requests");
+        assert_eq!(read, correlation_id, "the connection task should match responses to requests");
         let body_offset = bytes.len() - reader.remaining();
         Ok(Self { bytes, body_offset })
     }
@@ -527,7 +527,7 @@ impl<R> InFlight<R> {
     where
         R: Request,
     {
-        assert!(R::KEY == S::KEY, "{} is not {}", S::NAME, R::NAME);
+        assert!(R::KEY == S::KEY, "cannot convert a {} request to {}", S::NAME, R::NAME);
         InFlight { raw: self.raw, request: PhantomData }
     }
 }

@@ -110,7 +110,7 @@ impl ClientSecurity {
             "SASL_SSL" => (true, true),
             _ => {
                 return Err(format!(
-                    "security.protocol is {protocol}: there are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL"
+                    "security.protocol is {protocol}: expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
                 )
                 .into());
             }
@@ -199,7 +199,7 @@ impl Login {
         if mechanism == Mechanism::OauthBearer {
             return Ok(Login { mechanism, credentials: token_source(value, jaas.as_deref())? });
         }
-        let jaas = jaas.ok_or("sasl.jaas.config is missing: it names the user and the password")?;
+        let jaas = jaas.ok_or("sasl.jaas.config is missing: it must specify the user name and password")?;
         let module = parse_login_module(&jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         let option = |name: &str| {
             module
@@ -222,8 +222,7 @@ impl Login {
             Source::Static(credentials) => credentials,
             Source::TokenFile(path) => {
                 let token = std::fs::read_to_string(path);
-                let token =
-                    token.map_err(|error| auth_failed(format!("{} cannot be read: {error}", path.display())))?;
+                let token = token.map_err(|error| auth_failed(format!("cannot read {}: {error}", path.display())))?;
                 read = Credentials::Bearer(Secret::new(token.trim()));
                 &read
             }
@@ -269,7 +268,7 @@ impl Login {
         let reason = match response.mechanisms.is_empty() {
             true => format!("SaslHandshake failed with {}", error_name(response.error_code)),
             false => format!(
-                "the broker does not serve SASL mechanism {}; enabled mechanisms: {}",
+                "the broker does not support SASL mechanism {}; enabled mechanisms: {}",
                 self.mechanism,
                 response.mechanisms.join(", ")
             ),
@@ -328,7 +327,7 @@ pub fn random_hex() -> String {
 #[must_use]
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).expect("the system random number generator is available");
+    SystemRandom::new().fill(&mut bytes).expect("the system random number generator should be available");
     bytes
 }
 
@@ -350,8 +349,8 @@ mod tests {
             [("security.protocol", "sasl_plaintext"), ("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.jaas.config", jaas)];
         assert_eq!(read(&scram), Ok(true));
         for (configs, reason) in [
-            (vec![("security.protocol", "TLS")], "there are PLAINTEXT, SSL"),
-            (vec![("security.protocol", "SASL_PLAINTEXT")], "GSSAPI (Kerberos) is not served"),
+            (vec![("security.protocol", "TLS")], "expected PLAINTEXT, SSL"),
+            (vec![("security.protocol", "SASL_PLAINTEXT")], "GSSAPI (Kerberos) is not supported"),
             (vec![scram[0], scram[1]], "sasl.jaas.config is missing"),
             (vec![scram[0], scram[1], ("sasl.jaas.config", "C required username=\"a\";")], "missing the password"),
             (vec![("security.protocol", "SSL"), ("ssl.truststore.location", "/none")], "ssl.truststore.location /none"),
@@ -366,7 +365,7 @@ mod tests {
                 "client.id",
             ),
         ] {
-            let message = read(&configs).expect_err("it is wrong");
+            let message = read(&configs).expect_err("the config should be rejected");
             assert!(message.contains(reason), "{message}");
         }
     }

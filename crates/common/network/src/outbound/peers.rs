@@ -208,7 +208,7 @@ struct Runtime {
 
 impl Runtime {
     /// Starts a dedicated thread with its own runtime.
-    fn start_request(name: &str) -> std::io::Result<Runtime> {
+    fn start(name: &str) -> std::io::Result<Runtime> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (until_dropped, dropped) = oneshot::channel::<()>();
@@ -253,7 +253,7 @@ impl SocketPeerTransport {
 
     fn runtime(&self) -> &Handle {
         let start_runtime =
-            || Runtime::start_request(&self.options.client_id).expect("failed to spawn the peer network thread");
+            || Runtime::start(&self.options.client_id).expect("failed to spawn the peer network thread");
         &self.runtime.get_or_init(start_runtime).handle
     }
 

@@ -1,27 +1,33 @@
 use super::*;
 
 fn remote_addr(ip: &str) -> SocketAddr {
-    SocketAddr::new(ip.parse().expect("an address"), 1)
+    SocketAddr::new(ip.parse().expect("the address should parse"), 1)
 }
 
 #[tokio::test]
 async fn s13_per_ip_limit_applies_and_closing_frees_a_slot() {
-    let overrides = BTreeMap::from([("10.0.0.9".parse().expect("an address"), 3)]);
+    let overrides = BTreeMap::from([("10.0.0.9".parse().expect("the address should parse"), 3)]);
     let quotas = ConnectionQuotas::new(QuotaLimits {
         max_connections_per_ip: 1,
         per_ip_overrides: overrides,
         ..QuotaLimits::default()
     });
-    let first = quotas.admit(remote_addr("10.0.0.1")).await.expect("the first of its address");
+    let first =
+        quotas.admit(remote_addr("10.0.0.1")).await.expect("the first connection from an address should be admitted");
     assert!(quotas.admit(remote_addr("10.0.0.1")).await.is_none());
-    assert!(quotas.admit(remote_addr("::ffff:10.0.0.1")).await.is_none(), "the same address written as IPv6");
+    assert!(
+        quotas.admit(remote_addr("::ffff:10.0.0.1")).await.is_none(),
+        "the IPv4-mapped form should count as the same address"
+    );
     let other = quotas.admit(remote_addr("10.0.0.2")).await;
     assert!(other.is_some());
     drop(first);
     assert!(quotas.admit(remote_addr("10.0.0.1")).await.is_some());
     let mut held = Vec::new();
     for _ in 0..3 {
-        held.push(quotas.admit(remote_addr("10.0.0.9")).await.expect("within the override"));
+        held.push(
+            quotas.admit(remote_addr("10.0.0.9")).await.expect("connections within the override should be admitted"),
+        );
     }
     assert!(quotas.admit(remote_addr("10.0.0.9")).await.is_none());
 }

@@ -49,11 +49,19 @@ fn waiters_are_served_in_arrival_order() {
     );
     assert_eq!(holder.grow(80), ReserveOutcome::Granted);
     assert_eq!((first.grow(40), second.grow(20)), (ReserveOutcome::Unavailable, ReserveOutcome::Unavailable));
-    assert_eq!((memory.used_bytes(), memory.waiter_count()), (80, 2), "what is small enough does not overtake");
+    assert_eq!(
+        (memory.used_bytes(), memory.waiter_count()),
+        (80, 2),
+        "a request that fits should not overtake earlier waiters"
+    );
     assert!(first.share.is_waiting() && holder.share.has_waiters());
     holder.share.shrink(0);
     assert!(first.flag.take() && !second.flag.take());
-    assert_eq!(second.grow(20), ReserveOutcome::Unavailable, "it is not its turn, though there is room");
+    assert_eq!(
+        second.grow(20),
+        ReserveOutcome::Unavailable,
+        "a later waiter should not go first, even though memory is free"
+    );
     assert_eq!(first.grow(40), ReserveOutcome::Granted);
     assert!(second.flag.take());
     assert_eq!(second.grow(20), ReserveOutcome::Granted);
@@ -83,15 +91,19 @@ fn one_holder_may_exceed_limit_when_all_holders_wait() {
     let (mut one, mut other) =
         (FakeConnection::new(&memory, LARGE_FRAME_BYTES), FakeConnection::new(&memory, LARGE_FRAME_BYTES));
     assert_eq!((one.grow(50), other.grow(50)), (ReserveOutcome::Granted, ReserveOutcome::Granted));
-    assert_eq!(one.grow(60), ReserveOutcome::Unavailable, "the other one may yet finish");
+    assert_eq!(
+        one.grow(60),
+        ReserveOutcome::Unavailable,
+        "the limit should hold while another connection can still finish"
+    );
     assert_eq!(other.grow(60), ReserveOutcome::Unavailable);
     assert!(one.flag.take());
     assert_eq!(
         (one.grow(60), one.grow(400)),
         (ReserveOutcome::Granted, ReserveOutcome::Granted),
-        "until its frame is whole"
+        "the limit may be exceeded until the frame is complete"
     );
-    assert_eq!(other.grow(60), ReserveOutcome::Unavailable, "one at a time");
+    assert_eq!(other.grow(60), ReserveOutcome::Unavailable, "only one connection at a time may exceed the limit");
     one.share.on_frame_complete();
     other.flag.take();
     one.share.shrink(0);
@@ -153,8 +165,13 @@ fn s03_every_frame_completes_within_memory_bound() {
             let woken = (0..20).filter(|at| connections[*at].flag.take() && !ready.contains(at)).collect::<Vec<_>>();
             ready.extend(woken.into_iter().filter(|at| frames_left[*at] > 0));
         }
-        assert_eq!(frames_left, [0; 20], "seed {seed}: {} bytes are used and nobody goes on", memory.used_bytes());
+        assert_eq!(
+            frames_left,
+            [0; 20],
+            "seed {seed}: {} bytes are in use and no connection makes progress",
+            memory.used_bytes()
+        );
         assert_eq!((memory.used_bytes(), memory.waiter_count()), (0, 0));
     }
-    assert!(beyond > LIMIT, "it has never come to the last way out");
+    assert!(beyond > LIMIT, "the test never exercised exceeding the limit");
 }

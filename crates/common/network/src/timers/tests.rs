@@ -31,7 +31,7 @@ async fn wait_times_out_at_its_own_deadline_with_reused_timer() {
         assert_eq!(timers.timeout(10 * SECOND, sleep_for(SECOND)).await, Some(()));
         assert_eq!(wait(&timers, time).await, time);
     }
-    assert_eq!(idle_count(&timers), 1, "each wait took the same timer");
+    assert_eq!(idle_count(&timers), 1, "each wait should reuse the same timer");
 }
 
 #[tokio::test(start_paused = true)]
@@ -39,10 +39,17 @@ async fn running_timer_is_not_reset_for_later_deadline() {
     let timers = TimerPool::default();
     let start = Instant::now();
     for _ in 0..1_000 {
-        timers.timeout(30 * SECOND, sleep_for(Duration::from_millis(1))).await.expect("it happens");
+        timers
+            .timeout(30 * SECOND, sleep_for(Duration::from_millis(1)))
+            .await
+            .expect("the event should happen before the timeout");
     }
     assert_eq!(idle_count(&timers), 1);
-    assert_eq!(timers.idle.borrow()[0].deadline(), start + 30 * SECOND, "as the first wait has set it");
+    assert_eq!(
+        timers.idle.borrow()[0].deadline(),
+        start + 30 * SECOND,
+        "the timer should keep the first wait's deadline"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,11 +77,11 @@ async fn concurrent_waits_get_own_timers_and_pool_is_bounded() {
         }
         assert_eq!(idle_count(&timers), 0);
     }
-    assert_eq!(idle_count(&timers), MAX_IDLE_TIMERS, "given up as they were");
+    assert_eq!(idle_count(&timers), MAX_IDLE_TIMERS, "canceled waits should return their timers to the pool");
     let mut wait = pin!(timers.timeout(2 * SECOND, pending::<()>()));
     assert_eq!(wait.as_mut().poll(&mut cx), Poll::Pending);
     tokio::time::advance(SECOND + Duration::from_millis(1)).await;
-    assert_eq!(wait.as_mut().poll(&mut cx), Poll::Pending, "fires too early, and is set anew");
+    assert_eq!(wait.as_mut().poll(&mut cx), Poll::Pending, "a timer that fires too early should be reset");
     tokio::time::advance(SECOND).await;
     assert_eq!(wait.as_mut().poll(&mut cx), Poll::Ready(None));
 }

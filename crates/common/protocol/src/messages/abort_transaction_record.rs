@@ -63,7 +63,7 @@ impl Encode for AbortTransactionRecord<'_> {
 }
 
 impl AbortTransactionRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AbortTransactionRecord<'static> {

@@ -65,7 +65,7 @@ impl Encode for AccessControlEntryRecord<'_> {
 }
 
 impl AccessControlEntryRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AccessControlEntryRecord<'static> {

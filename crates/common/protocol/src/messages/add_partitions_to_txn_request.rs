@@ -74,15 +74,15 @@ impl Request for AddPartitionsToTxnRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct AddPartitionsToTxnRequest<'a> {
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub transactions: Vec<AddPartitionsToTxnTransaction<'a>>,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub v3_and_below_transactional_id: Cow<'a, str>,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub v3_and_below_producer_id: i64,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub v3_and_below_producer_epoch: i16,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub v3_and_below_topics: Vec<AddPartitionsToTxnTopic<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -187,7 +187,7 @@ impl Encode for AddPartitionsToTxnRequest<'_> {
 }
 
 impl AddPartitionsToTxnRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AddPartitionsToTxnRequest<'static> {
@@ -240,7 +240,7 @@ impl Encode for AddPartitionsToTxnTopic<'_> {
 }
 
 impl AddPartitionsToTxnTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AddPartitionsToTxnTopic<'static> {
@@ -295,7 +295,7 @@ impl Encode for AddPartitionsToTxnTransaction<'_> {
 }
 
 impl AddPartitionsToTxnTransaction<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AddPartitionsToTxnTransaction<'static> {

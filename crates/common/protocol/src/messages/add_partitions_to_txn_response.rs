@@ -15,11 +15,11 @@ impl Message for AddPartitionsToTxnResponse<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct AddPartitionsToTxnResponse<'a> {
     pub throttle_time_ms: i32,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub error_code: i16,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub results_by_transaction: Vec<AddPartitionsToTxnResult<'a>>,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub results_by_topic_v3_and_below: Vec<AddPartitionsToTxnTopicResult<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -105,7 +105,7 @@ impl Response for AddPartitionsToTxnResponse<'_> {
 }
 
 impl AddPartitionsToTxnResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AddPartitionsToTxnResponse<'static> {
@@ -173,7 +173,7 @@ impl AddPartitionsToTxnTopicResult<'_> {
 }
 
 impl AddPartitionsToTxnTopicResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AddPartitionsToTxnTopicResult<'static> {
@@ -268,7 +268,7 @@ impl AddPartitionsToTxnResult<'_> {
 }
 
 impl AddPartitionsToTxnResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AddPartitionsToTxnResult<'static> {

@@ -33,7 +33,7 @@ pub struct AddRaftVoterRequest<'a> {
     pub voter_id: i32,
     pub voter_directory_id: Uuid,
     pub listeners: Vec<Listener<'a>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub ack_when_committed: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -99,7 +99,7 @@ impl Encode for AddRaftVoterRequest<'_> {
 }
 
 impl AddRaftVoterRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AddRaftVoterRequest<'static> {
@@ -147,7 +147,7 @@ impl Encode for Listener<'_> {
 }
 
 impl Listener<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Listener<'static> {

@@ -88,7 +88,7 @@ impl Encode for AlterClientQuotasRequest<'_> {
 }
 
 impl AlterClientQuotasRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterClientQuotasRequest<'static> {
@@ -141,7 +141,7 @@ impl Encode for EntryData<'_> {
 }
 
 impl EntryData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EntryData<'static> {
@@ -198,7 +198,7 @@ impl Encode for EntityData<'_> {
 }
 
 impl EntityData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EntityData<'static> {
@@ -248,7 +248,7 @@ impl Encode for OpData<'_> {
 }
 
 impl OpData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OpData<'static> {

@@ -63,7 +63,7 @@ impl Response for AlterClientQuotasResponse<'_> {
 }
 
 impl AlterClientQuotasResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterClientQuotasResponse<'static> {
@@ -134,7 +134,7 @@ impl EntryData<'_> {
 }
 
 impl EntryData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EntryData<'static> {
@@ -192,7 +192,7 @@ impl Encode for EntityData<'_> {
 }
 
 impl EntityData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EntityData<'static> {

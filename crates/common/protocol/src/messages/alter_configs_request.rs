@@ -81,7 +81,7 @@ impl Encode for AlterConfigsRequest<'_> {
 }
 
 impl AlterConfigsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterConfigsRequest<'static> {
@@ -134,7 +134,7 @@ impl Encode for AlterConfigsResource<'_> {
 }
 
 impl AlterConfigsResource<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterConfigsResource<'static> {
@@ -188,7 +188,7 @@ impl Encode for AlterableConfig<'_> {
 }
 
 impl AlterableConfig<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterableConfig<'static> {

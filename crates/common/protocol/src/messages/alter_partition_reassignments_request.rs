@@ -28,7 +28,7 @@ impl Request for AlterPartitionReassignmentsRequest<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterPartitionReassignmentsRequest<'a> {
     pub timeout_ms: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub allow_replication_factor_change: bool,
     pub topics: Vec<ReassignableTopic<'a>>,
     pub unknown_tags: UnknownTags,
@@ -89,7 +89,7 @@ impl Encode for AlterPartitionReassignmentsRequest<'_> {
 }
 
 impl AlterPartitionReassignmentsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterPartitionReassignmentsRequest<'static> {
@@ -134,7 +134,7 @@ impl Encode for ReassignableTopic<'_> {
 }
 
 impl ReassignableTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReassignableTopic<'static> {

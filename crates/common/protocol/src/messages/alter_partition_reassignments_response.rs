@@ -15,7 +15,7 @@ impl Message for AlterPartitionReassignmentsResponse<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterPartitionReassignmentsResponse<'a> {
     pub throttle_time_ms: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub allow_replication_factor_change: bool,
     pub error_code: i16,
     pub error_message: Option<Cow<'a, str>>,
@@ -84,7 +84,7 @@ impl Response for AlterPartitionReassignmentsResponse<'_> {
 }
 
 impl AlterPartitionReassignmentsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterPartitionReassignmentsResponse<'static> {
@@ -138,7 +138,7 @@ impl ReassignableTopicResponse<'_> {
 }
 
 impl ReassignableTopicResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReassignableTopicResponse<'static> {
@@ -200,7 +200,7 @@ impl ReassignablePartitionResponse<'_> {
 }
 
 impl ReassignablePartitionResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReassignablePartitionResponse<'static> {

@@ -111,9 +111,9 @@ impl Encode for TopicData {
 pub struct PartitionData {
     pub partition_index: i32,
     pub leader_epoch: i32,
-    /// In versions 0 to 2.
+    /// Present in versions 0 to 2.
     pub new_isr: Vec<i32>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub new_isr_with_epochs: Vec<BrokerState>,
     pub leader_recovery_state: i8,
     pub partition_epoch: i32,

@@ -86,7 +86,7 @@ impl Encode for AlterReplicaLogDirsRequest<'_> {
 }
 
 impl AlterReplicaLogDirsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterReplicaLogDirsRequest<'static> {
@@ -135,7 +135,7 @@ impl Encode for AlterReplicaLogDir<'_> {
 }
 
 impl AlterReplicaLogDir<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterReplicaLogDir<'static> {
@@ -185,7 +185,7 @@ impl Encode for AlterReplicaLogDirTopic<'_> {
 }
 
 impl AlterReplicaLogDirTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterReplicaLogDirTopic<'static> {

@@ -63,7 +63,7 @@ impl Response for AlterReplicaLogDirsResponse<'_> {
 }
 
 impl AlterReplicaLogDirsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterReplicaLogDirsResponse<'static> {
@@ -121,7 +121,7 @@ impl AlterReplicaLogDirTopicResult<'_> {
 }
 
 impl AlterReplicaLogDirTopicResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterReplicaLogDirTopicResult<'static> {

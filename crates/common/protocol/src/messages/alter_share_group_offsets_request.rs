@@ -63,7 +63,7 @@ impl Encode for AlterShareGroupOffsetsRequest<'_> {
 }
 
 impl AlterShareGroupOffsetsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterShareGroupOffsetsRequest<'static> {
@@ -108,7 +108,7 @@ impl Encode for AlterShareGroupOffsetsRequestTopic<'_> {
 }
 
 impl AlterShareGroupOffsetsRequestTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterShareGroupOffsetsRequestTopic<'static> {

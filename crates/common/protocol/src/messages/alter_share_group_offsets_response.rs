@@ -64,7 +64,7 @@ impl Response for AlterShareGroupOffsetsResponse<'_> {
 }
 
 impl AlterShareGroupOffsetsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterShareGroupOffsetsResponse<'static> {
@@ -121,7 +121,7 @@ impl AlterShareGroupOffsetsResponseTopic<'_> {
 }
 
 impl AlterShareGroupOffsetsResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterShareGroupOffsetsResponseTopic<'static> {
@@ -173,7 +173,7 @@ impl AlterShareGroupOffsetsResponsePartition<'_> {
 }
 
 impl AlterShareGroupOffsetsResponsePartition<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterShareGroupOffsetsResponsePartition<'static> {

@@ -85,7 +85,7 @@ impl Encode for AlterUserScramCredentialsRequest<'_> {
 }
 
 impl AlterUserScramCredentialsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterUserScramCredentialsRequest<'static> {
@@ -126,7 +126,7 @@ impl Encode for ScramCredentialDeletion<'_> {
 }
 
 impl ScramCredentialDeletion<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ScramCredentialDeletion<'static> {
@@ -176,7 +176,7 @@ impl Encode for ScramCredentialUpsertion<'_> {
 }
 
 impl ScramCredentialUpsertion<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ScramCredentialUpsertion<'static> {

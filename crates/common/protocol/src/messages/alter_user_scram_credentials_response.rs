@@ -57,7 +57,7 @@ impl Response for AlterUserScramCredentialsResponse<'_> {
 }
 
 impl AlterUserScramCredentialsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterUserScramCredentialsResponse<'static> {
@@ -119,7 +119,7 @@ impl AlterUserScramCredentialsResult<'_> {
 }
 
 impl AlterUserScramCredentialsResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterUserScramCredentialsResult<'static> {

@@ -27,13 +27,13 @@ impl Request for ApiVersionsRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiVersionsRequest<'a> {
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub client_software_name: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub client_software_version: Cow<'a, str>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub cluster_id: Option<Cow<'a, str>>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub node_id: i32,
     pub unknown_tags: UnknownTags,
 }
@@ -104,7 +104,7 @@ impl Encode for ApiVersionsRequest<'_> {
 }
 
 impl ApiVersionsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ApiVersionsRequest<'static> {

@@ -17,15 +17,15 @@ impl Message for ApiVersionsResponse<'_> {
 pub struct ApiVersionsResponse<'a> {
     pub error_code: i16,
     pub api_keys: Vec<ApiVersion>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub throttle_time_ms: i32,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub supported_features: Vec<SupportedFeatureKey<'a>>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub finalized_features_epoch: i64,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub finalized_features: Vec<FinalizedFeatureKey<'a>>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub zk_migration_ready: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -170,7 +170,7 @@ impl Response for ApiVersionsResponse<'_> {
 }
 
 impl ApiVersionsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ApiVersionsResponse<'static> {
@@ -258,7 +258,7 @@ impl Encode for SupportedFeatureKey<'_> {
 }
 
 impl SupportedFeatureKey<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> SupportedFeatureKey<'static> {
@@ -305,7 +305,7 @@ impl Encode for FinalizedFeatureKey<'_> {
 }
 
 impl FinalizedFeatureKey<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FinalizedFeatureKey<'static> {

@@ -29,10 +29,10 @@ impl Request for BeginQuorumEpochRequest<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct BeginQuorumEpochRequest<'a> {
     pub cluster_id: Option<Cow<'a, str>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub voter_id: i32,
     pub topics: Vec<TopicData<'a>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub leader_endpoints: Vec<LeaderEndpoint<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -101,7 +101,7 @@ impl Encode for BeginQuorumEpochRequest<'_> {
 }
 
 impl BeginQuorumEpochRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> BeginQuorumEpochRequest<'static> {
@@ -153,7 +153,7 @@ impl Encode for TopicData<'_> {
 }
 
 impl TopicData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicData<'static> {
@@ -168,7 +168,7 @@ impl TopicData<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct PartitionData {
     pub partition_index: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub voter_directory_id: Uuid,
     pub leader_id: i32,
     pub leader_epoch: i32,
@@ -244,7 +244,7 @@ impl Encode for LeaderEndpoint<'_> {
 }
 
 impl LeaderEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> LeaderEndpoint<'static> {

@@ -63,7 +63,7 @@ impl Encode for BeginTransactionRecord<'_> {
 }
 
 impl BeginTransactionRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> BeginTransactionRecord<'static> {

@@ -33,9 +33,9 @@ pub struct BrokerHeartbeatRequest {
     pub current_metadata_offset: i64,
     pub want_fence: bool,
     pub want_shut_down: bool,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub offline_log_dirs: Vec<Uuid>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
     pub unknown_tags: UnknownTags,
 }

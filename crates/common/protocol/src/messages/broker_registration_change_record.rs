@@ -17,11 +17,11 @@ pub struct BrokerRegistrationChangeRecord {
     pub broker_id: i32,
     pub broker_epoch: i64,
     pub fenced: i8,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub in_controlled_shutdown: i8,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub log_dirs: Vec<Uuid>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
     pub unknown_tags: UnknownTags,
 }

@@ -34,11 +34,11 @@ pub struct BrokerRegistrationRequest<'a> {
     pub listeners: Vec<Listener<'a>>,
     pub features: Vec<Feature<'a>>,
     pub rack: Option<Cow<'a, str>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub is_migrating_zk_broker: bool,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub log_dirs: Vec<Uuid>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub previous_broker_epoch: i64,
     pub unknown_tags: UnknownTags,
 }
@@ -130,7 +130,7 @@ impl Encode for BrokerRegistrationRequest<'_> {
 }
 
 impl BrokerRegistrationRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> BrokerRegistrationRequest<'static> {
@@ -184,7 +184,7 @@ impl Encode for Listener<'_> {
 }
 
 impl Listener<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Listener<'static> {
@@ -230,7 +230,7 @@ impl Encode for Feature<'_> {
 }
 
 impl Feature<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Feature<'static> {

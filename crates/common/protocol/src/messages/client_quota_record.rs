@@ -55,7 +55,7 @@ impl Encode for ClientQuotaRecord<'_> {
 }
 
 impl ClientQuotaRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ClientQuotaRecord<'static> {
@@ -108,7 +108,7 @@ impl Encode for EntityData<'_> {
 }
 
 impl EntityData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EntityData<'static> {

@@ -58,7 +58,7 @@ impl Response for ConsumerGroupDescribeResponse<'_> {
 }
 
 impl ConsumerGroupDescribeResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConsumerGroupDescribeResponse<'static> {
@@ -105,7 +105,7 @@ impl Encode for TopicPartitions<'_> {
 }
 
 impl TopicPartitions<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicPartitions<'static> {
@@ -147,7 +147,7 @@ impl Encode for Assignment<'_> {
 }
 
 impl Assignment<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Assignment<'static> {
@@ -235,7 +235,7 @@ impl DescribedGroup<'_> {
 }
 
 impl DescribedGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribedGroup<'static> {
@@ -266,7 +266,7 @@ pub struct Member<'a> {
     pub subscribed_topic_regex: Option<Cow<'a, str>>,
     pub assignment: Assignment<'a>,
     pub target_assignment: Assignment<'a>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub member_type: i8,
     pub unknown_tags: UnknownTags,
 }
@@ -337,7 +337,7 @@ impl Encode for Member<'_> {
 }
 
 impl Member<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Member<'static> {

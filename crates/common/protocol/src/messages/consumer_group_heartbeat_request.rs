@@ -35,7 +35,7 @@ pub struct ConsumerGroupHeartbeatRequest<'a> {
     pub rack_id: Option<Cow<'a, str>>,
     pub rebalance_timeout_ms: i32,
     pub subscribed_topic_names: Option<Vec<Cow<'a, str>>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub subscribed_topic_regex: Option<Cow<'a, str>>,
     pub server_assignor: Option<Cow<'a, str>>,
     pub topic_partitions: Option<Vec<TopicPartitions>>,
@@ -121,7 +121,7 @@ impl Encode for ConsumerGroupHeartbeatRequest<'_> {
 }
 
 impl ConsumerGroupHeartbeatRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConsumerGroupHeartbeatRequest<'static> {

@@ -76,7 +76,7 @@ impl Response for ConsumerGroupHeartbeatResponse<'_> {
 }
 
 impl ConsumerGroupHeartbeatResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConsumerGroupHeartbeatResponse<'static> {

@@ -125,7 +125,7 @@ impl Encode for ConsumerGroupMemberMetadataValue<'_> {
 }
 
 impl ConsumerGroupMemberMetadataValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConsumerGroupMemberMetadataValue<'static> {
@@ -180,7 +180,7 @@ impl Encode for ClassicMemberMetadata<'_> {
 }
 
 impl ClassicMemberMetadata<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ClassicMemberMetadata<'static> {
@@ -221,7 +221,7 @@ impl Encode for ClassicProtocol<'_> {
 }
 
 impl ClassicProtocol<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ClassicProtocol<'static> {

@@ -47,7 +47,7 @@ impl Encode for ConsumerGroupPartitionMetadataValue<'_> {
 }
 
 impl ConsumerGroupPartitionMetadataValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConsumerGroupPartitionMetadataValue<'static> {
@@ -96,7 +96,7 @@ impl Encode for TopicMetadata<'_> {
 }
 
 impl TopicMetadata<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicMetadata<'static> {
@@ -142,7 +142,7 @@ impl Encode for PartitionMetadata<'_> {
 }
 
 impl PartitionMetadata<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionMetadata<'static> {

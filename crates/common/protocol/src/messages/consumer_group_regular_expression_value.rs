@@ -52,7 +52,7 @@ impl Encode for ConsumerGroupRegularExpressionValue<'_> {
 }
 
 impl ConsumerGroupRegularExpressionValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConsumerGroupRegularExpressionValue<'static> {

@@ -46,7 +46,7 @@ impl Encode for ConsumerProtocolAssignment<'_> {
 }
 
 impl ConsumerProtocolAssignment<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConsumerProtocolAssignment<'static> {
@@ -87,7 +87,7 @@ impl Encode for TopicPartition<'_> {
 }
 
 impl TopicPartition<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicPartition<'static> {

@@ -14,11 +14,11 @@ impl Message for ConsumerProtocolSubscription<'_> {
 pub struct ConsumerProtocolSubscription<'a> {
     pub topics: Vec<Cow<'a, str>>,
     pub user_data: Option<Cow<'a, [u8]>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub owned_partitions: Vec<TopicPartition<'a>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub generation_id: i32,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub rack_id: Option<Cow<'a, str>>,
 }
 
@@ -85,7 +85,7 @@ impl Encode for ConsumerProtocolSubscription<'_> {
 }
 
 impl ConsumerProtocolSubscription<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConsumerProtocolSubscription<'static> {
@@ -129,7 +129,7 @@ impl Encode for TopicPartition<'_> {
 }
 
 impl TopicPartition<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicPartition<'static> {

@@ -76,7 +76,7 @@ impl Encode for ControllerRegistrationRequest<'_> {
 }
 
 impl ControllerRegistrationRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ControllerRegistrationRequest<'static> {
@@ -126,7 +126,7 @@ impl Encode for Listener<'_> {
 }
 
 impl Listener<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Listener<'static> {
@@ -172,7 +172,7 @@ impl Encode for Feature<'_> {
 }
 
 impl Feature<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Feature<'static> {

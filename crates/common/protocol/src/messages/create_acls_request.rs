@@ -76,7 +76,7 @@ impl Encode for CreateAclsRequest<'_> {
 }
 
 impl CreateAclsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreateAclsRequest<'static> {
@@ -152,7 +152,7 @@ impl Encode for AclCreation<'_> {
 }
 
 impl AclCreation<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AclCreation<'static> {

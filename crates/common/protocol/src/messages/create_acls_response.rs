@@ -63,7 +63,7 @@ impl Response for CreateAclsResponse<'_> {
 }
 
 impl CreateAclsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreateAclsResponse<'static> {
@@ -127,7 +127,7 @@ impl AclCreationResult<'_> {
 }
 
 impl AclCreationResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AclCreationResult<'static> {

@@ -27,9 +27,9 @@ impl Request for CreateDelegationTokenRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateDelegationTokenRequest<'a> {
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub owner_principal_type: Option<Cow<'a, str>>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub owner_principal_name: Option<Cow<'a, str>>,
     pub renewers: Vec<CreatableRenewers<'a>>,
     pub max_lifetime_ms: i64,
@@ -111,7 +111,7 @@ impl Encode for CreateDelegationTokenRequest<'_> {
 }
 
 impl CreateDelegationTokenRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreateDelegationTokenRequest<'static> {
@@ -160,7 +160,7 @@ impl Encode for CreatableRenewers<'_> {
 }
 
 impl CreatableRenewers<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatableRenewers<'static> {

@@ -17,9 +17,9 @@ pub struct CreateDelegationTokenResponse<'a> {
     pub error_code: i16,
     pub principal_type: Cow<'a, str>,
     pub principal_name: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub token_requester_principal_type: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub token_requester_principal_name: Cow<'a, str>,
     pub issue_timestamp_ms: i64,
     pub expiry_timestamp_ms: i64,
@@ -111,7 +111,7 @@ impl Response for CreateDelegationTokenResponse<'_> {
 }
 
 impl CreateDelegationTokenResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreateDelegationTokenResponse<'static> {

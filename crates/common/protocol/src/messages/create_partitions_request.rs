@@ -83,7 +83,7 @@ impl Encode for CreatePartitionsRequest<'_> {
 }
 
 impl CreatePartitionsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatePartitionsRequest<'static> {
@@ -149,7 +149,7 @@ impl Encode for CreatePartitionsTopic<'_> {
 }
 
 impl CreatePartitionsTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatePartitionsTopic<'static> {

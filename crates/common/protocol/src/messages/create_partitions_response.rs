@@ -63,7 +63,7 @@ impl Response for CreatePartitionsResponse<'_> {
 }
 
 impl CreatePartitionsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatePartitionsResponse<'static> {
@@ -120,7 +120,7 @@ impl CreatePartitionsTopicResult<'_> {
 }
 
 impl CreatePartitionsTopicResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatePartitionsTopicResult<'static> {

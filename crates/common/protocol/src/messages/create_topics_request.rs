@@ -94,7 +94,7 @@ impl Encode for CreateTopicsRequest<'_> {
 }
 
 impl CreateTopicsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreateTopicsRequest<'static> {
@@ -157,7 +157,7 @@ impl Encode for CreatableTopic<'_> {
 }
 
 impl CreatableTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatableTopic<'static> {
@@ -250,7 +250,7 @@ impl Encode for CreatableTopicConfig<'_> {
 }
 
 impl CreatableTopicConfig<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatableTopicConfig<'static> {

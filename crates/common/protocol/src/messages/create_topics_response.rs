@@ -65,7 +65,7 @@ impl Response for CreateTopicsResponse<'_> {
 }
 
 impl CreateTopicsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreateTopicsResponse<'static> {
@@ -80,17 +80,17 @@ impl CreateTopicsResponse<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreatableTopicResult<'a> {
     pub name: Cow<'a, str>,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub topic_id: Uuid,
     pub error_code: i16,
     pub error_message: Option<Cow<'a, str>>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub topic_config_error_code: i16,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub num_partitions: i32,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub replication_factor: i16,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub configs: Option<Vec<CreatableTopicConfigs<'a>>>,
     pub unknown_tags: UnknownTags,
 }
@@ -196,7 +196,7 @@ impl CreatableTopicResult<'_> {
 }
 
 impl CreatableTopicResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatableTopicResult<'static> {
@@ -267,7 +267,7 @@ impl Encode for CreatableTopicConfigs<'_> {
 }
 
 impl CreatableTopicConfigs<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CreatableTopicConfigs<'static> {

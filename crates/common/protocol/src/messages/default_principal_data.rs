@@ -49,7 +49,7 @@ impl Encode for DefaultPrincipalData<'_> {
 }
 
 impl DefaultPrincipalData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DefaultPrincipalData<'static> {

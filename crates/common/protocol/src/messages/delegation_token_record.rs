@@ -64,7 +64,7 @@ impl Encode for DelegationTokenRecord<'_> {
 }
 
 impl DelegationTokenRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DelegationTokenRecord<'static> {

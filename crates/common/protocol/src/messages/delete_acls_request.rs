@@ -76,7 +76,7 @@ impl Encode for DeleteAclsRequest<'_> {
 }
 
 impl DeleteAclsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteAclsRequest<'static> {
@@ -152,7 +152,7 @@ impl Encode for DeleteAclsFilter<'_> {
 }
 
 impl DeleteAclsFilter<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteAclsFilter<'static> {

@@ -63,7 +63,7 @@ impl Response for DeleteAclsResponse<'_> {
 }
 
 impl DeleteAclsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteAclsResponse<'static> {
@@ -134,7 +134,7 @@ impl DeleteAclsFilterResult<'_> {
 }
 
 impl DeleteAclsFilterResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteAclsFilterResult<'static> {
@@ -227,7 +227,7 @@ impl DeleteAclsMatchingAcl<'_> {
 }
 
 impl DeleteAclsMatchingAcl<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteAclsMatchingAcl<'static> {

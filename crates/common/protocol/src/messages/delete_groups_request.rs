@@ -77,7 +77,7 @@ impl Encode for DeleteGroupsRequest<'_> {
 }
 
 impl DeleteGroupsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteGroupsRequest<'static> {

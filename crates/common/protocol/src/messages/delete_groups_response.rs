@@ -63,7 +63,7 @@ impl Response for DeleteGroupsResponse<'_> {
 }
 
 impl DeleteGroupsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteGroupsResponse<'static> {
@@ -79,7 +79,7 @@ impl DeleteGroupsResponse<'_> {
 pub struct DeletableGroupResult<'a> {
     pub group_id: Cow<'a, str>,
     pub error_code: i16,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub error_message: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -125,7 +125,7 @@ impl DeletableGroupResult<'_> {
 }
 
 impl DeletableGroupResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeletableGroupResult<'static> {

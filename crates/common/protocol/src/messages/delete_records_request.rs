@@ -88,7 +88,7 @@ impl Encode for DeleteRecordsRequest<'_> {
 }
 
 impl DeleteRecordsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteRecordsRequest<'static> {
@@ -138,7 +138,7 @@ impl Encode for DeleteRecordsTopic<'_> {
 }
 
 impl DeleteRecordsTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteRecordsTopic<'static> {

@@ -63,7 +63,7 @@ impl Response for DeleteRecordsResponse<'_> {
 }
 
 impl DeleteRecordsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteRecordsResponse<'static> {
@@ -120,7 +120,7 @@ impl DeleteRecordsTopicResult<'_> {
 }
 
 impl DeleteRecordsTopicResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteRecordsTopicResult<'static> {

@@ -63,7 +63,7 @@ impl Encode for DeleteShareGroupOffsetsRequest<'_> {
 }
 
 impl DeleteShareGroupOffsetsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteShareGroupOffsetsRequest<'static> {
@@ -101,7 +101,7 @@ impl Encode for DeleteShareGroupOffsetsRequestTopic<'_> {
 }
 
 impl DeleteShareGroupOffsetsRequestTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteShareGroupOffsetsRequestTopic<'static> {

@@ -64,7 +64,7 @@ impl Response for DeleteShareGroupOffsetsResponse<'_> {
 }
 
 impl DeleteShareGroupOffsetsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteShareGroupOffsetsResponse<'static> {
@@ -120,7 +120,7 @@ impl DeleteShareGroupOffsetsResponseTopic<'_> {
 }
 
 impl DeleteShareGroupOffsetsResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteShareGroupOffsetsResponseTopic<'static> {

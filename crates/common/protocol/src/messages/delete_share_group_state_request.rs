@@ -83,7 +83,7 @@ impl Encode for DeleteShareGroupStateRequest<'_> {
 }
 
 impl DeleteShareGroupStateRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteShareGroupStateRequest<'static> {

@@ -46,9 +46,9 @@ impl Request for DeleteTopicsRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct DeleteTopicsRequest<'a> {
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub topics: Vec<DeleteTopicState<'a>>,
-    /// In versions 0 to 5.
+    /// Present in versions 0 to 5.
     pub topic_names: Vec<Cow<'a, str>>,
     pub timeout_ms: i32,
     pub unknown_tags: UnknownTags,
@@ -108,7 +108,7 @@ impl Encode for DeleteTopicsRequest<'_> {
 }
 
 impl DeleteTopicsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteTopicsRequest<'static> {
@@ -152,7 +152,7 @@ impl Encode for DeleteTopicState<'_> {
 }
 
 impl DeleteTopicState<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteTopicState<'static> {

@@ -64,7 +64,7 @@ impl Response for DeleteTopicsResponse<'_> {
 }
 
 impl DeleteTopicsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeleteTopicsResponse<'static> {
@@ -79,10 +79,10 @@ impl DeleteTopicsResponse<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeletableTopicResult<'a> {
     pub name: Option<Cow<'a, str>>,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub topic_id: Uuid,
     pub error_code: i16,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub error_message: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -149,7 +149,7 @@ impl DeletableTopicResult<'_> {
 }
 
 impl DeletableTopicResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DeletableTopicResult<'static> {

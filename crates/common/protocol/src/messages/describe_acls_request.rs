@@ -96,7 +96,7 @@ impl Encode for DescribeAclsRequest<'_> {
 }
 
 impl DescribeAclsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeAclsRequest<'static> {

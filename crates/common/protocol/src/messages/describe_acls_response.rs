@@ -81,7 +81,7 @@ impl Response for DescribeAclsResponse<'_> {
 }
 
 impl DescribeAclsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeAclsResponse<'static> {
@@ -151,7 +151,7 @@ impl Encode for DescribeAclsResource<'_> {
 }
 
 impl DescribeAclsResource<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeAclsResource<'static> {
@@ -206,7 +206,7 @@ impl Encode for AclDescription<'_> {
 }
 
 impl AclDescription<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AclDescription<'static> {

@@ -69,7 +69,7 @@ impl Encode for DescribeClientQuotasRequest<'_> {
 }
 
 impl DescribeClientQuotasRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeClientQuotasRequest<'static> {
@@ -130,7 +130,7 @@ impl Encode for ComponentData<'_> {
 }
 
 impl ComponentData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ComponentData<'static> {

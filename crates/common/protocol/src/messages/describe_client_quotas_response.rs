@@ -81,7 +81,7 @@ impl Response for DescribeClientQuotasResponse<'_> {
 }
 
 impl DescribeClientQuotasResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeClientQuotasResponse<'static> {
@@ -136,7 +136,7 @@ impl Encode for EntryData<'_> {
 }
 
 impl EntryData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EntryData<'static> {
@@ -193,7 +193,7 @@ impl Encode for EntityData<'_> {
 }
 
 impl EntityData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EntityData<'static> {
@@ -240,7 +240,7 @@ impl Encode for ValueData<'_> {
 }
 
 impl ValueData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ValueData<'static> {

@@ -27,9 +27,9 @@ impl Request for DescribeClusterRequest {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeClusterRequest {
     pub include_cluster_authorized_operations: bool,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub endpoint_type: i8,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub include_fenced_brokers: bool,
     pub unknown_tags: UnknownTags,
 }

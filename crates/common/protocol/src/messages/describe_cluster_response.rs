@@ -17,7 +17,7 @@ pub struct DescribeClusterResponse<'a> {
     pub throttle_time_ms: i32,
     pub error_code: i16,
     pub error_message: Option<Cow<'a, str>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub endpoint_type: i8,
     pub cluster_id: Cow<'a, str>,
     pub controller_id: i32,
@@ -100,7 +100,7 @@ impl Response for DescribeClusterResponse<'_> {
 }
 
 impl DescribeClusterResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeClusterResponse<'static> {
@@ -124,7 +124,7 @@ pub struct DescribeClusterBroker<'a> {
     pub host: Cow<'a, str>,
     pub port: i32,
     pub rack: Option<Cow<'a, str>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub is_fenced: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -168,7 +168,7 @@ impl Encode for DescribeClusterBroker<'_> {
 }
 
 impl DescribeClusterBroker<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeClusterBroker<'static> {

@@ -41,7 +41,7 @@ impl Request for DescribeConfigsRequest<'_> {
 pub struct DescribeConfigsRequest<'a> {
     pub resources: Vec<DescribeConfigsResource<'a>>,
     pub include_synonyms: bool,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub include_documentation: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -96,7 +96,7 @@ impl Encode for DescribeConfigsRequest<'_> {
 }
 
 impl DescribeConfigsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeConfigsRequest<'static> {
@@ -161,7 +161,7 @@ impl Encode for DescribeConfigsResource<'_> {
 }
 
 impl DescribeConfigsResource<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeConfigsResource<'static> {

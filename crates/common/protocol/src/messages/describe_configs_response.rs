@@ -63,7 +63,7 @@ impl Response for DescribeConfigsResponse<'_> {
 }
 
 impl DescribeConfigsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeConfigsResponse<'static> {
@@ -142,7 +142,7 @@ impl DescribeConfigsResult<'_> {
 }
 
 impl DescribeConfigsResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeConfigsResult<'static> {
@@ -165,9 +165,9 @@ pub struct DescribeConfigsResourceResult<'a> {
     pub config_source: i8,
     pub is_sensitive: bool,
     pub synonyms: Vec<DescribeConfigsSynonym<'a>>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub config_type: i8,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub documentation: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -239,7 +239,7 @@ impl Encode for DescribeConfigsResourceResult<'_> {
 }
 
 impl DescribeConfigsResourceResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeConfigsResourceResult<'static> {
@@ -306,7 +306,7 @@ impl Encode for DescribeConfigsSynonym<'_> {
 }
 
 impl DescribeConfigsSynonym<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeConfigsSynonym<'static> {

@@ -73,7 +73,7 @@ impl Encode for DescribeDelegationTokenRequest<'_> {
 }
 
 impl DescribeDelegationTokenRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeDelegationTokenRequest<'static> {
@@ -119,7 +119,7 @@ impl Encode for DescribeDelegationTokenOwner<'_> {
 }
 
 impl DescribeDelegationTokenOwner<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeDelegationTokenOwner<'static> {

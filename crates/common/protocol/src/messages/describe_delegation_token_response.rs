@@ -66,7 +66,7 @@ impl Response for DescribeDelegationTokenResponse<'_> {
 }
 
 impl DescribeDelegationTokenResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeDelegationTokenResponse<'static> {
@@ -83,9 +83,9 @@ impl DescribeDelegationTokenResponse<'_> {
 pub struct DescribedDelegationToken<'a> {
     pub principal_type: Cow<'a, str>,
     pub principal_name: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub token_requester_principal_type: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub token_requester_principal_name: Cow<'a, str>,
     pub issue_timestamp: i64,
     pub expiry_timestamp: i64,
@@ -165,7 +165,7 @@ impl Encode for DescribedDelegationToken<'_> {
 }
 
 impl DescribedDelegationToken<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribedDelegationToken<'static> {
@@ -220,7 +220,7 @@ impl Encode for DescribedDelegationTokenRenewer<'_> {
 }
 
 impl DescribedDelegationTokenRenewer<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribedDelegationTokenRenewer<'static> {

@@ -39,7 +39,7 @@ impl Request for DescribeGroupsRequest<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct DescribeGroupsRequest<'a> {
     pub groups: Vec<Cow<'a, str>>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub include_authorized_operations: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -92,7 +92,7 @@ impl Encode for DescribeGroupsRequest<'_> {
 }
 
 impl DescribeGroupsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeGroupsRequest<'static> {

@@ -14,7 +14,7 @@ impl Message for DescribeGroupsResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct DescribeGroupsResponse<'a> {
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub throttle_time_ms: i32,
     pub groups: Vec<DescribedGroup<'a>>,
     pub unknown_tags: UnknownTags,
@@ -68,7 +68,7 @@ impl Response for DescribeGroupsResponse<'_> {
 }
 
 impl DescribeGroupsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeGroupsResponse<'static> {
@@ -83,14 +83,14 @@ impl DescribeGroupsResponse<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedGroup<'a> {
     pub error_code: i16,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub error_message: Option<Cow<'a, str>>,
     pub group_id: Cow<'a, str>,
     pub group_state: Cow<'a, str>,
     pub protocol_type: Cow<'a, str>,
     pub protocol_data: Cow<'a, str>,
     pub members: Vec<DescribedGroupMember<'a>>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub authorized_operations: i32,
     pub unknown_tags: UnknownTags,
 }
@@ -183,7 +183,7 @@ impl DescribedGroup<'_> {
 }
 
 impl DescribedGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribedGroup<'static> {
@@ -204,7 +204,7 @@ impl DescribedGroup<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct DescribedGroupMember<'a> {
     pub member_id: Cow<'a, str>,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub group_instance_id: Option<Cow<'a, str>>,
     pub client_id: Cow<'a, str>,
     pub client_host: Cow<'a, str>,
@@ -253,7 +253,7 @@ impl Encode for DescribedGroupMember<'_> {
 }
 
 impl DescribedGroupMember<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribedGroupMember<'static> {

@@ -76,7 +76,7 @@ impl Encode for DescribeLogDirsRequest<'_> {
 }
 
 impl DescribeLogDirsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeLogDirsRequest<'static> {
@@ -125,7 +125,7 @@ impl Encode for DescribableLogDirTopic<'_> {
 }
 
 impl DescribableLogDirTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribableLogDirTopic<'static> {

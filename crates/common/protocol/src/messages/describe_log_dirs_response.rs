@@ -15,7 +15,7 @@ impl Message for DescribeLogDirsResponse<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct DescribeLogDirsResponse<'a> {
     pub throttle_time_ms: i32,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub error_code: i16,
     pub results: Vec<DescribeLogDirsResult<'a>>,
     pub unknown_tags: UnknownTags,
@@ -71,7 +71,7 @@ impl Response for DescribeLogDirsResponse<'_> {
 }
 
 impl DescribeLogDirsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeLogDirsResponse<'static> {
@@ -89,11 +89,11 @@ pub struct DescribeLogDirsResult<'a> {
     pub error_code: i16,
     pub log_dir: Cow<'a, str>,
     pub topics: Vec<DescribeLogDirsTopic<'a>>,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub total_bytes: i64,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub usable_bytes: i64,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub is_cordoned: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -170,7 +170,7 @@ impl DescribeLogDirsResult<'_> {
 }
 
 impl DescribeLogDirsResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeLogDirsResult<'static> {
@@ -224,7 +224,7 @@ impl Encode for DescribeLogDirsTopic<'_> {
 }
 
 impl DescribeLogDirsTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeLogDirsTopic<'static> {

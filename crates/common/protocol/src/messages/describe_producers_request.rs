@@ -79,7 +79,7 @@ impl Encode for DescribeProducersRequest<'_> {
 }
 
 impl DescribeProducersRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeProducersRequest<'static> {
@@ -122,7 +122,7 @@ impl Encode for TopicRequest<'_> {
 }
 
 impl TopicRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicRequest<'static> {

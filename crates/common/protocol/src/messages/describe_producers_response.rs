@@ -57,7 +57,7 @@ impl Response for DescribeProducersResponse<'_> {
 }
 
 impl DescribeProducersResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeProducersResponse<'static> {
@@ -108,7 +108,7 @@ impl TopicResponse<'_> {
 }
 
 impl TopicResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicResponse<'static> {
@@ -165,7 +165,7 @@ impl PartitionResponse<'_> {
 }
 
 impl PartitionResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionResponse<'static> {

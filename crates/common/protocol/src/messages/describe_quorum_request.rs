@@ -60,7 +60,7 @@ impl Encode for DescribeQuorumRequest<'_> {
 }
 
 impl DescribeQuorumRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeQuorumRequest<'static> {
@@ -103,7 +103,7 @@ impl Encode for TopicData<'_> {
 }
 
 impl TopicData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicData<'static> {

@@ -16,10 +16,10 @@ impl Message for DescribeQuorumResponse<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeQuorumResponse<'a> {
     pub error_code: i16,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub error_message: Option<Cow<'a, str>>,
     pub topics: Vec<TopicData<'a>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub nodes: Vec<Node<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -93,7 +93,7 @@ impl Response for DescribeQuorumResponse<'_> {
 }
 
 impl DescribeQuorumResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeQuorumResponse<'static> {
@@ -110,12 +110,12 @@ impl DescribeQuorumResponse<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplicaState {
     pub replica_id: i32,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub replica_directory_id: Uuid,
     pub log_end_offset: i64,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub last_fetch_timestamp: i64,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub last_caught_up_timestamp: i64,
     pub unknown_tags: UnknownTags,
 }
@@ -218,7 +218,7 @@ impl TopicData<'_> {
 }
 
 impl TopicData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicData<'static> {
@@ -234,7 +234,7 @@ impl TopicData<'_> {
 pub struct PartitionData<'a> {
     pub partition_index: i32,
     pub error_code: i16,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub error_message: Option<Cow<'a, str>>,
     pub leader_id: i32,
     pub leader_epoch: i32,
@@ -311,7 +311,7 @@ impl PartitionData<'_> {
 }
 
 impl PartitionData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionData<'static> {
@@ -361,7 +361,7 @@ impl Encode for Node<'_> {
 }
 
 impl Node<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Node<'static> {
@@ -405,7 +405,7 @@ impl Encode for Listener<'_> {
 }
 
 impl Listener<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Listener<'static> {

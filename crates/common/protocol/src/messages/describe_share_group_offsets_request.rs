@@ -71,7 +71,7 @@ impl Encode for DescribeShareGroupOffsetsRequest<'_> {
 }
 
 impl DescribeShareGroupOffsetsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeShareGroupOffsetsRequest<'static> {
@@ -121,7 +121,7 @@ impl Encode for DescribeShareGroupOffsetsRequestGroup<'_> {
 }
 
 impl DescribeShareGroupOffsetsRequestGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeShareGroupOffsetsRequestGroup<'static> {
@@ -165,7 +165,7 @@ impl Encode for DescribeShareGroupOffsetsRequestTopic<'_> {
 }
 
 impl DescribeShareGroupOffsetsRequestTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeShareGroupOffsetsRequestTopic<'static> {

@@ -58,7 +58,7 @@ impl Response for DescribeShareGroupOffsetsResponse<'_> {
 }
 
 impl DescribeShareGroupOffsetsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeShareGroupOffsetsResponse<'static> {
@@ -115,7 +115,7 @@ impl DescribeShareGroupOffsetsResponseGroup<'_> {
 }
 
 impl DescribeShareGroupOffsetsResponseGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeShareGroupOffsetsResponseGroup<'static> {
@@ -172,7 +172,7 @@ impl DescribeShareGroupOffsetsResponseTopic<'_> {
 }
 
 impl DescribeShareGroupOffsetsResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeShareGroupOffsetsResponseTopic<'static> {
@@ -190,7 +190,7 @@ pub struct DescribeShareGroupOffsetsResponsePartition<'a> {
     pub partition_index: i32,
     pub start_offset: i64,
     pub leader_epoch: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub lag: i64,
     pub error_code: i16,
     pub error_message: Option<Cow<'a, str>>,
@@ -252,7 +252,7 @@ impl DescribeShareGroupOffsetsResponsePartition<'_> {
 }
 
 impl DescribeShareGroupOffsetsResponsePartition<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeShareGroupOffsetsResponsePartition<'static> {

@@ -93,7 +93,7 @@ impl Encode for DescribeTopicPartitionsRequest<'_> {
 }
 
 impl DescribeTopicPartitionsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeTopicPartitionsRequest<'static> {
@@ -132,7 +132,7 @@ impl Encode for TopicRequest<'_> {
 }
 
 impl TopicRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicRequest<'static> {
@@ -169,7 +169,7 @@ impl Encode for Cursor<'_> {
 }
 
 impl Cursor<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Cursor<'static> {

@@ -67,7 +67,7 @@ impl Response for DescribeTopicPartitionsResponse<'_> {
 }
 
 impl DescribeTopicPartitionsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeTopicPartitionsResponse<'static> {
@@ -146,7 +146,7 @@ impl DescribeTopicPartitionsResponseTopic<'_> {
 }
 
 impl DescribeTopicPartitionsResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeTopicPartitionsResponseTopic<'static> {
@@ -279,7 +279,7 @@ impl Encode for Cursor<'_> {
 }
 
 impl Cursor<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Cursor<'static> {

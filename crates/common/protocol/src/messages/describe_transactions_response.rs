@@ -57,7 +57,7 @@ impl Response for DescribeTransactionsResponse<'_> {
 }
 
 impl DescribeTransactionsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeTransactionsResponse<'static> {
@@ -126,7 +126,7 @@ impl TransactionState<'_> {
 }
 
 impl TransactionState<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TransactionState<'static> {
@@ -176,7 +176,7 @@ impl Encode for TopicData<'_> {
 }
 
 impl TopicData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicData<'static> {

@@ -66,7 +66,7 @@ impl Encode for DescribeUserScramCredentialsRequest<'_> {
 }
 
 impl DescribeUserScramCredentialsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeUserScramCredentialsRequest<'static> {
@@ -103,7 +103,7 @@ impl Encode for UserName<'_> {
 }
 
 impl UserName<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> UserName<'static> {

@@ -75,7 +75,7 @@ impl Response for DescribeUserScramCredentialsResponse<'_> {
 }
 
 impl DescribeUserScramCredentialsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeUserScramCredentialsResponse<'static> {
@@ -146,7 +146,7 @@ impl DescribeUserScramCredentialsResult<'_> {
 }
 
 impl DescribeUserScramCredentialsResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribeUserScramCredentialsResult<'static> {

@@ -51,7 +51,7 @@ impl Request for ElectLeadersRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ElectLeadersRequest<'a> {
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub election_type: i8,
     pub topic_partitions: Option<Vec<TopicPartitions<'a>>>,
     pub timeout_ms: i32,
@@ -116,7 +116,7 @@ impl Encode for ElectLeadersRequest<'_> {
 }
 
 impl ElectLeadersRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ElectLeadersRequest<'static> {
@@ -169,7 +169,7 @@ impl Encode for TopicPartitions<'_> {
 }
 
 impl TopicPartitions<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicPartitions<'static> {

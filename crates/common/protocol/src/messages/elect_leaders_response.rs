@@ -15,7 +15,7 @@ impl Message for ElectLeadersResponse<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct ElectLeadersResponse<'a> {
     pub throttle_time_ms: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub error_code: i16,
     pub replica_election_results: Vec<ReplicaElectionResult<'a>>,
     pub unknown_tags: UnknownTags,
@@ -76,7 +76,7 @@ impl Response for ElectLeadersResponse<'_> {
 }
 
 impl ElectLeadersResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ElectLeadersResponse<'static> {
@@ -138,7 +138,7 @@ impl ReplicaElectionResult<'_> {
 }
 
 impl ReplicaElectionResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReplicaElectionResult<'static> {
@@ -206,7 +206,7 @@ impl PartitionResult<'_> {
 }
 
 impl PartitionResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionResult<'static> {

@@ -30,7 +30,7 @@ impl Request for EndQuorumEpochRequest<'_> {
 pub struct EndQuorumEpochRequest<'a> {
     pub cluster_id: Option<Cow<'a, str>>,
     pub topics: Vec<TopicData<'a>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub leader_endpoints: Vec<LeaderEndpoint<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -81,7 +81,7 @@ impl Encode for EndQuorumEpochRequest<'_> {
 }
 
 impl EndQuorumEpochRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EndQuorumEpochRequest<'static> {
@@ -132,7 +132,7 @@ impl Encode for TopicData<'_> {
 }
 
 impl TopicData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicData<'static> {
@@ -149,9 +149,9 @@ pub struct PartitionData {
     pub partition_index: i32,
     pub leader_id: i32,
     pub leader_epoch: i32,
-    /// In versions 0.
+    /// Present in versions 0.
     pub preferred_successors: Vec<i32>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub preferred_candidates: Vec<ReplicaInfo>,
     pub unknown_tags: UnknownTags,
 }
@@ -265,7 +265,7 @@ impl Encode for LeaderEndpoint<'_> {
 }
 
 impl LeaderEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> LeaderEndpoint<'static> {

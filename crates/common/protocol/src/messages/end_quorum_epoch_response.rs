@@ -17,7 +17,7 @@ impl Message for EndQuorumEpochResponse<'_> {
 pub struct EndQuorumEpochResponse<'a> {
     pub error_code: i16,
     pub topics: Vec<TopicData<'a>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub node_endpoints: Vec<NodeEndpoint<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -99,7 +99,7 @@ impl Response for EndQuorumEpochResponse<'_> {
 }
 
 impl EndQuorumEpochResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EndQuorumEpochResponse<'static> {
@@ -157,7 +157,7 @@ impl TopicData<'_> {
 }
 
 impl TopicData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicData<'static> {
@@ -250,7 +250,7 @@ impl Encode for NodeEndpoint<'_> {
 }
 
 impl NodeEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> NodeEndpoint<'static> {

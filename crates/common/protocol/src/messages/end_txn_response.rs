@@ -15,9 +15,9 @@ impl Message for EndTxnResponse {
 pub struct EndTxnResponse {
     pub throttle_time_ms: i32,
     pub error_code: i16,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub producer_id: i64,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub producer_epoch: i16,
     pub unknown_tags: UnknownTags,
 }

@@ -53,24 +53,24 @@ impl Request for FetchRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchRequest<'a> {
-    /// In versions 12 and newer.
+    /// Present in versions 12 and newer.
     pub cluster_id: Option<Cow<'a, str>>,
-    /// In versions 0 to 14.
+    /// Present in versions 0 to 14.
     pub replica_id: i32,
-    /// In versions 15 and newer.
+    /// Present in versions 15 and newer.
     pub replica_state: ReplicaState,
     pub max_wait_ms: i32,
     pub min_bytes: i32,
     pub max_bytes: i32,
     pub isolation_level: i8,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub session_id: i32,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub session_epoch: i32,
     pub topics: Vec<FetchTopic<'a>>,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub forgotten_topics_data: Vec<ForgottenTopic<'a>>,
-    /// In versions 11 and newer.
+    /// Present in versions 11 and newer.
     pub rack_id: Cow<'a, str>,
     pub unknown_tags: UnknownTags,
 }
@@ -217,7 +217,7 @@ impl Encode for FetchRequest<'_> {
 }
 
 impl FetchRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FetchRequest<'static> {
@@ -275,9 +275,9 @@ impl Encode for ReplicaState {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct FetchTopic<'a> {
-    /// In versions 0 to 12.
+    /// Present in versions 0 to 12.
     pub topic: Cow<'a, str>,
-    /// In versions 13 and newer.
+    /// Present in versions 13 and newer.
     pub topic_id: Uuid,
     pub partitions: Vec<FetchPartition>,
     pub unknown_tags: UnknownTags,
@@ -324,7 +324,7 @@ impl Encode for FetchTopic<'_> {
 }
 
 impl FetchTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FetchTopic<'static> {
@@ -340,17 +340,17 @@ impl FetchTopic<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchPartition {
     pub partition: i32,
-    /// In versions 9 and newer.
+    /// Present in versions 9 and newer.
     pub current_leader_epoch: i32,
     pub fetch_offset: i64,
-    /// In versions 12 and newer.
+    /// Present in versions 12 and newer.
     pub last_fetched_epoch: i32,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub log_start_offset: i64,
     pub partition_max_bytes: i32,
-    /// In versions 17 and newer.
+    /// Present in versions 17 and newer.
     pub replica_directory_id: Uuid,
-    /// In versions 18 and newer.
+    /// Present in versions 18 and newer.
     pub high_watermark: i64,
     pub unknown_tags: UnknownTags,
 }
@@ -460,9 +460,9 @@ impl Encode for FetchPartition {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct ForgottenTopic<'a> {
-    /// In versions 7 to 12.
+    /// Present in versions 7 to 12.
     pub topic: Cow<'a, str>,
-    /// In versions 13 and newer.
+    /// Present in versions 13 and newer.
     pub topic_id: Uuid,
     pub partitions: Vec<i32>,
     pub unknown_tags: UnknownTags,
@@ -509,7 +509,7 @@ impl Encode for ForgottenTopic<'_> {
 }
 
 impl ForgottenTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ForgottenTopic<'static> {

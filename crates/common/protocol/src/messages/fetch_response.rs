@@ -18,12 +18,12 @@ impl Message for FetchResponse<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct FetchResponse<'a> {
     pub throttle_time_ms: i32,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub error_code: i16,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub session_id: i32,
     pub responses: Vec<FetchableTopicResponse<'a>>,
-    /// In versions 16 and newer.
+    /// Present in versions 16 and newer.
     pub node_endpoints: Vec<NodeEndpoint<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -121,7 +121,7 @@ impl Response for FetchResponse<'_> {
 }
 
 impl FetchResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FetchResponse<'static> {
@@ -138,9 +138,9 @@ impl FetchResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct FetchableTopicResponse<'a> {
-    /// In versions 0 to 12.
+    /// Present in versions 0 to 12.
     pub topic: Cow<'a, str>,
-    /// In versions 13 and newer.
+    /// Present in versions 13 and newer.
     pub topic_id: Uuid,
     pub partitions: Vec<PartitionData<'a>>,
     pub unknown_tags: UnknownTags,
@@ -194,7 +194,7 @@ impl FetchableTopicResponse<'_> {
 }
 
 impl FetchableTopicResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FetchableTopicResponse<'static> {
@@ -213,16 +213,16 @@ pub struct PartitionData<'a> {
     pub error_code: i16,
     pub high_watermark: i64,
     pub last_stable_offset: i64,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub log_start_offset: i64,
-    /// In versions 12 and newer.
+    /// Present in versions 12 and newer.
     pub diverging_epoch: EpochEndOffset,
-    /// In versions 12 and newer.
+    /// Present in versions 12 and newer.
     pub current_leader: LeaderIdAndEpoch,
-    /// In versions 12 and newer.
+    /// Present in versions 12 and newer.
     pub snapshot_id: SnapshotId,
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// In versions 11 and newer.
+    /// Present in versions 11 and newer.
     pub preferred_read_replica: i32,
     pub records: Records<'a>,
     pub unknown_tags: UnknownTags,
@@ -378,7 +378,7 @@ impl PartitionData<'_> {
 }
 
 impl PartitionData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionData<'static> {
@@ -572,7 +572,7 @@ impl Encode for NodeEndpoint<'_> {
 }
 
 impl NodeEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> NodeEndpoint<'static> {

@@ -102,7 +102,7 @@ impl Encode for FetchSnapshotRequest<'_> {
 }
 
 impl FetchSnapshotRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FetchSnapshotRequest<'static> {
@@ -148,7 +148,7 @@ impl Encode for TopicSnapshot<'_> {
 }
 
 impl TopicSnapshot<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicSnapshot<'static> {
@@ -166,7 +166,7 @@ pub struct PartitionSnapshot {
     pub current_leader_epoch: i32,
     pub snapshot_id: SnapshotId,
     pub position: i64,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub replica_directory_id: Uuid,
     pub unknown_tags: UnknownTags,
 }

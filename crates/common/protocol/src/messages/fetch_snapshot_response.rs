@@ -19,7 +19,7 @@ pub struct FetchSnapshotResponse<'a> {
     pub throttle_time_ms: i32,
     pub error_code: i16,
     pub topics: Vec<TopicSnapshot<'a>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub node_endpoints: Vec<NodeEndpoint<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -97,7 +97,7 @@ impl Response for FetchSnapshotResponse<'_> {
 }
 
 impl FetchSnapshotResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FetchSnapshotResponse<'static> {
@@ -150,7 +150,7 @@ impl TopicSnapshot<'_> {
 }
 
 impl TopicSnapshot<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicSnapshot<'static> {
@@ -232,7 +232,7 @@ impl PartitionSnapshot<'_> {
 }
 
 impl PartitionSnapshot<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionSnapshot<'static> {
@@ -337,7 +337,7 @@ impl Encode for NodeEndpoint<'_> {
 }
 
 impl NodeEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> NodeEndpoint<'static> {

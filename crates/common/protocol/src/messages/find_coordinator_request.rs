@@ -43,11 +43,11 @@ impl Request for FindCoordinatorRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct FindCoordinatorRequest<'a> {
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub key: Cow<'a, str>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub key_type: i8,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub coordinator_keys: Vec<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -115,7 +115,7 @@ impl Encode for FindCoordinatorRequest<'_> {
 }
 
 impl FindCoordinatorRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FindCoordinatorRequest<'static> {

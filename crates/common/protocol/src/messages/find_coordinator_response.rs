@@ -14,19 +14,19 @@ impl Message for FindCoordinatorResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct FindCoordinatorResponse<'a> {
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub throttle_time_ms: i32,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub error_code: i16,
-    /// In versions 1 to 3.
+    /// Present in versions 1 to 3.
     pub error_message: Option<Cow<'a, str>>,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub node_id: i32,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub host: Cow<'a, str>,
-    /// In versions 0 to 3.
+    /// Present in versions 0 to 3.
     pub port: i32,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub coordinators: Vec<Coordinator<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -148,7 +148,7 @@ impl Response for FindCoordinatorResponse<'_> {
 }
 
 impl FindCoordinatorResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FindCoordinatorResponse<'static> {
@@ -229,7 +229,7 @@ impl Coordinator<'_> {
 }
 
 impl Coordinator<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Coordinator<'static> {

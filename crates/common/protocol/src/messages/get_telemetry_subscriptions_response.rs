@@ -82,7 +82,7 @@ impl Response for GetTelemetrySubscriptionsResponse<'_> {
 }
 
 impl GetTelemetrySubscriptionsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> GetTelemetrySubscriptionsResponse<'static> {

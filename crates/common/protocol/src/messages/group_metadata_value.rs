@@ -17,7 +17,7 @@ pub struct GroupMetadataValue<'a> {
     pub generation: i32,
     pub protocol: Option<Cow<'a, str>>,
     pub leader: Option<Cow<'a, str>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub current_state_timestamp: i64,
     pub members: Vec<MemberMetadata<'a>>,
     pub unknown_tags: UnknownTags,
@@ -86,7 +86,7 @@ impl Encode for GroupMetadataValue<'_> {
 }
 
 impl GroupMetadataValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> GroupMetadataValue<'static> {
@@ -105,11 +105,11 @@ impl GroupMetadataValue<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct MemberMetadata<'a> {
     pub member_id: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub group_instance_id: Option<Cow<'a, str>>,
     pub client_id: Cow<'a, str>,
     pub client_host: Cow<'a, str>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub rebalance_timeout: i32,
     pub session_timeout: i32,
     pub subscription: Cow<'a, [u8]>,
@@ -181,7 +181,7 @@ impl Encode for MemberMetadata<'_> {
 }
 
 impl MemberMetadata<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> MemberMetadata<'static> {

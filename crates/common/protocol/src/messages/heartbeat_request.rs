@@ -30,7 +30,7 @@ pub struct HeartbeatRequest<'a> {
     pub group_id: Cow<'a, str>,
     pub generation_id: i32,
     pub member_id: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub group_instance_id: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -81,7 +81,7 @@ impl Encode for HeartbeatRequest<'_> {
 }
 
 impl HeartbeatRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> HeartbeatRequest<'static> {

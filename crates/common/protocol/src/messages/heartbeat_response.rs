@@ -13,7 +13,7 @@ impl Message for HeartbeatResponse {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct HeartbeatResponse {
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub throttle_time_ms: i32,
     pub error_code: i16,
     pub unknown_tags: UnknownTags,

@@ -81,7 +81,7 @@ impl Encode for IncrementalAlterConfigsRequest<'_> {
 }
 
 impl IncrementalAlterConfigsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> IncrementalAlterConfigsRequest<'static> {
@@ -134,7 +134,7 @@ impl Encode for AlterConfigsResource<'_> {
 }
 
 impl AlterConfigsResource<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterConfigsResource<'static> {
@@ -196,7 +196,7 @@ impl Encode for AlterableConfig<'_> {
 }
 
 impl AlterableConfig<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterableConfig<'static> {

@@ -63,7 +63,7 @@ impl Response for IncrementalAlterConfigsResponse<'_> {
 }
 
 impl IncrementalAlterConfigsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> IncrementalAlterConfigsResponse<'static> {
@@ -135,7 +135,7 @@ impl AlterConfigsResourceResponse<'_> {
 }
 
 impl AlterConfigsResourceResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> AlterConfigsResourceResponse<'static> {

@@ -29,13 +29,13 @@ impl Request for InitProducerIdRequest<'_> {
 pub struct InitProducerIdRequest<'a> {
     pub transactional_id: Option<Cow<'a, str>>,
     pub transaction_timeout_ms: i32,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub producer_id: i64,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub producer_epoch: i16,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub enable2_pc: bool,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub keep_prepared_txn: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -128,7 +128,7 @@ impl Encode for InitProducerIdRequest<'_> {
 }
 
 impl InitProducerIdRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> InitProducerIdRequest<'static> {

@@ -17,9 +17,9 @@ pub struct InitProducerIdResponse {
     pub error_code: i16,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub ongoing_txn_producer_id: i64,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub ongoing_txn_producer_epoch: i16,
     pub unknown_tags: UnknownTags,
 }

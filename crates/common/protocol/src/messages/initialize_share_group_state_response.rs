@@ -55,7 +55,7 @@ impl Response for InitializeShareGroupStateResponse<'_> {
 }
 
 impl InitializeShareGroupStateResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> InitializeShareGroupStateResponse<'static> {
@@ -105,7 +105,7 @@ impl InitializeStateResult<'_> {
 }
 
 impl InitializeStateResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> InitializeStateResult<'static> {
@@ -156,7 +156,7 @@ impl PartitionResult<'_> {
 }
 
 impl PartitionResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionResult<'static> {

@@ -29,14 +29,14 @@ impl Request for JoinGroupRequest<'_> {
 pub struct JoinGroupRequest<'a> {
     pub group_id: Cow<'a, str>,
     pub session_timeout_ms: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub rebalance_timeout_ms: i32,
     pub member_id: Cow<'a, str>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub group_instance_id: Option<Cow<'a, str>>,
     pub protocol_type: Cow<'a, str>,
     pub protocols: Vec<JoinGroupRequestProtocol<'a>>,
-    /// In versions 8 and newer.
+    /// Present in versions 8 and newer.
     pub reason: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -122,7 +122,7 @@ impl Encode for JoinGroupRequest<'_> {
 }
 
 impl JoinGroupRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> JoinGroupRequest<'static> {
@@ -175,7 +175,7 @@ impl Encode for JoinGroupRequestProtocol<'_> {
 }
 
 impl JoinGroupRequestProtocol<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> JoinGroupRequestProtocol<'static> {

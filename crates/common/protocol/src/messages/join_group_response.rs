@@ -14,15 +14,15 @@ impl Message for JoinGroupResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinGroupResponse<'a> {
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub throttle_time_ms: i32,
     pub error_code: i16,
     pub generation_id: i32,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub protocol_type: Option<Cow<'a, str>>,
     pub protocol_name: Option<Cow<'a, str>>,
     pub leader: Cow<'a, str>,
-    /// In versions 9 and newer.
+    /// Present in versions 9 and newer.
     pub skip_assignment: bool,
     pub member_id: Cow<'a, str>,
     pub members: Vec<JoinGroupResponseMember<'a>>,
@@ -124,7 +124,7 @@ impl Response for JoinGroupResponse<'_> {
 }
 
 impl JoinGroupResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> JoinGroupResponse<'static> {
@@ -146,7 +146,7 @@ impl JoinGroupResponse<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct JoinGroupResponseMember<'a> {
     pub member_id: Cow<'a, str>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub group_instance_id: Option<Cow<'a, str>>,
     pub metadata: Cow<'a, [u8]>,
     pub unknown_tags: UnknownTags,
@@ -186,7 +186,7 @@ impl Encode for JoinGroupResponseMember<'_> {
 }
 
 impl JoinGroupResponseMember<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> JoinGroupResponseMember<'static> {

@@ -60,7 +60,7 @@ impl Encode for LeaderChangeMessage {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Voter {
     pub voter_id: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub voter_directory_id: Uuid,
     pub unknown_tags: UnknownTags,
 }

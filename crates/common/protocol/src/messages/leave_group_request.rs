@@ -28,9 +28,9 @@ impl Request for LeaveGroupRequest<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LeaveGroupRequest<'a> {
     pub group_id: Cow<'a, str>,
-    /// In versions 0 to 2.
+    /// Present in versions 0 to 2.
     pub member_id: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub members: Vec<MemberIdentity<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -90,7 +90,7 @@ impl Encode for LeaveGroupRequest<'_> {
 }
 
 impl LeaveGroupRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> LeaveGroupRequest<'static> {
@@ -107,7 +107,7 @@ impl LeaveGroupRequest<'_> {
 pub struct MemberIdentity<'a> {
     pub member_id: Cow<'a, str>,
     pub group_instance_id: Option<Cow<'a, str>>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub reason: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -146,7 +146,7 @@ impl Encode for MemberIdentity<'_> {
 }
 
 impl MemberIdentity<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> MemberIdentity<'static> {

@@ -14,10 +14,10 @@ impl Message for LeaveGroupResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LeaveGroupResponse<'a> {
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub throttle_time_ms: i32,
     pub error_code: i16,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub members: Vec<MemberResponse<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -80,7 +80,7 @@ impl Response for LeaveGroupResponse<'_> {
 }
 
 impl LeaveGroupResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> LeaveGroupResponse<'static> {
@@ -149,7 +149,7 @@ impl MemberResponse<'_> {
 }
 
 impl MemberResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> MemberResponse<'static> {

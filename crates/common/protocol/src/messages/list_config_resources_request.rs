@@ -26,7 +26,7 @@ impl Request for ListConfigResourcesRequest {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct ListConfigResourcesRequest {
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub resource_types: Vec<i8>,
     pub unknown_tags: UnknownTags,
 }

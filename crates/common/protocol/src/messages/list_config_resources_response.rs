@@ -60,7 +60,7 @@ impl Response for ListConfigResourcesResponse<'_> {
 }
 
 impl ListConfigResourcesResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListConfigResourcesResponse<'static> {
@@ -76,7 +76,7 @@ impl ListConfigResourcesResponse<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConfigResource<'a> {
     pub resource_name: Cow<'a, str>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub resource_type: i8,
     pub unknown_tags: UnknownTags,
 }
@@ -113,7 +113,7 @@ impl Encode for ConfigResource<'_> {
 }
 
 impl ConfigResource<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ConfigResource<'static> {

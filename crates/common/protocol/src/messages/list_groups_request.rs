@@ -27,9 +27,9 @@ impl Request for ListGroupsRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct ListGroupsRequest<'a> {
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub states_filter: Vec<Cow<'a, str>>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub types_filter: Vec<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -90,7 +90,7 @@ impl Encode for ListGroupsRequest<'_> {
 }
 
 impl ListGroupsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListGroupsRequest<'static> {

@@ -14,7 +14,7 @@ impl Message for ListGroupsResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct ListGroupsResponse<'a> {
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub throttle_time_ms: i32,
     pub error_code: i16,
     pub groups: Vec<ListedGroup<'a>>,
@@ -71,7 +71,7 @@ impl Response for ListGroupsResponse<'_> {
 }
 
 impl ListGroupsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListGroupsResponse<'static> {
@@ -88,9 +88,9 @@ impl ListGroupsResponse<'_> {
 pub struct ListedGroup<'a> {
     pub group_id: Cow<'a, str>,
     pub protocol_type: Cow<'a, str>,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub group_state: Cow<'a, str>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub group_type: Cow<'a, str>,
     pub unknown_tags: UnknownTags,
 }
@@ -135,7 +135,7 @@ impl Encode for ListedGroup<'_> {
 }
 
 impl ListedGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListedGroup<'static> {

@@ -46,10 +46,10 @@ impl Request for ListOffsetsRequest<'_> {
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct ListOffsetsRequest<'a> {
     pub replica_id: i32,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub isolation_level: i8,
     pub topics: Vec<ListOffsetsTopic<'a>>,
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub timeout_ms: i32,
     pub unknown_tags: UnknownTags,
 }
@@ -107,7 +107,7 @@ impl Encode for ListOffsetsRequest<'_> {
 }
 
 impl ListOffsetsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListOffsetsRequest<'static> {
@@ -159,7 +159,7 @@ impl Encode for ListOffsetsTopic<'_> {
 }
 
 impl ListOffsetsTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListOffsetsTopic<'static> {
@@ -174,7 +174,7 @@ impl ListOffsetsTopic<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListOffsetsPartition {
     pub partition_index: i32,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub current_leader_epoch: i32,
     pub timestamp: i64,
     pub unknown_tags: UnknownTags,

@@ -14,7 +14,7 @@ impl Message for ListOffsetsResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct ListOffsetsResponse<'a> {
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub throttle_time_ms: i32,
     pub topics: Vec<ListOffsetsTopicResponse<'a>>,
     pub unknown_tags: UnknownTags,
@@ -68,7 +68,7 @@ impl Response for ListOffsetsResponse<'_> {
 }
 
 impl ListOffsetsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListOffsetsResponse<'static> {
@@ -125,7 +125,7 @@ impl ListOffsetsTopicResponse<'_> {
 }
 
 impl ListOffsetsTopicResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListOffsetsTopicResponse<'static> {
@@ -143,7 +143,7 @@ pub struct ListOffsetsPartitionResponse {
     pub error_code: i16,
     pub timestamp: i64,
     pub offset: i64,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub leader_epoch: i32,
     pub unknown_tags: UnknownTags,
 }

@@ -70,7 +70,7 @@ impl Encode for ListPartitionReassignmentsRequest<'_> {
 }
 
 impl ListPartitionReassignmentsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListPartitionReassignmentsRequest<'static> {
@@ -114,7 +114,7 @@ impl Encode for ListPartitionReassignmentsTopics<'_> {
 }
 
 impl ListPartitionReassignmentsTopics<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListPartitionReassignmentsTopics<'static> {

@@ -75,7 +75,7 @@ impl Response for ListPartitionReassignmentsResponse<'_> {
 }
 
 impl ListPartitionReassignmentsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListPartitionReassignmentsResponse<'static> {
@@ -121,7 +121,7 @@ impl Encode for OngoingTopicReassignment<'_> {
 }
 
 impl OngoingTopicReassignment<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OngoingTopicReassignment<'static> {

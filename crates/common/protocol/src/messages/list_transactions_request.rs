@@ -29,9 +29,9 @@ impl Request for ListTransactionsRequest<'_> {
 pub struct ListTransactionsRequest<'a> {
     pub state_filters: Vec<Cow<'a, str>>,
     pub producer_id_filters: Vec<i64>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub duration_filter: i64,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub transactional_id_pattern: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -105,7 +105,7 @@ impl Encode for ListTransactionsRequest<'_> {
 }
 
 impl ListTransactionsRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListTransactionsRequest<'static> {

@@ -66,7 +66,7 @@ impl Response for ListTransactionsResponse<'_> {
 }
 
 impl ListTransactionsResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ListTransactionsResponse<'static> {
@@ -116,7 +116,7 @@ impl Encode for TransactionState<'_> {
 }
 
 impl TransactionState<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TransactionState<'static> {

@@ -45,11 +45,11 @@ impl Request for MetadataRequest<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataRequest<'a> {
     pub topics: Option<Vec<MetadataRequestTopic<'a>>>,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub allow_auto_topic_creation: bool,
-    /// In versions 8 to 10.
+    /// Present in versions 8 to 10.
     pub include_cluster_authorized_operations: bool,
-    /// In versions 8 and newer.
+    /// Present in versions 8 and newer.
     pub include_topic_authorized_operations: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -144,7 +144,7 @@ impl Encode for MetadataRequest<'_> {
 }
 
 impl MetadataRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> MetadataRequest<'static> {
@@ -160,7 +160,7 @@ impl MetadataRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataRequestTopic<'a> {
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub topic_id: Uuid,
     pub name: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
@@ -207,7 +207,7 @@ impl Encode for MetadataRequestTopic<'_> {
 }
 
 impl MetadataRequestTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> MetadataRequestTopic<'static> {

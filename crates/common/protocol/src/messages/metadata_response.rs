@@ -15,17 +15,17 @@ impl Message for MetadataResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataResponse<'a> {
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub throttle_time_ms: i32,
     pub brokers: Vec<MetadataResponseBroker<'a>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub cluster_id: Option<Cow<'a, str>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub controller_id: i32,
     pub topics: Vec<MetadataResponseTopic<'a>>,
-    /// In versions 8 to 10.
+    /// Present in versions 8 to 10.
     pub cluster_authorized_operations: i32,
-    /// In versions 13 and newer.
+    /// Present in versions 13 and newer.
     pub error_code: i16,
     pub unknown_tags: UnknownTags,
 }
@@ -129,7 +129,7 @@ impl Response for MetadataResponse<'_> {
 }
 
 impl MetadataResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> MetadataResponse<'static> {
@@ -151,7 +151,7 @@ pub struct MetadataResponseBroker<'a> {
     pub node_id: i32,
     pub host: Cow<'a, str>,
     pub port: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub rack: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -192,7 +192,7 @@ impl Encode for MetadataResponseBroker<'_> {
 }
 
 impl MetadataResponseBroker<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> MetadataResponseBroker<'static> {
@@ -210,12 +210,12 @@ impl MetadataResponseBroker<'_> {
 pub struct MetadataResponseTopic<'a> {
     pub error_code: i16,
     pub name: Option<Cow<'a, str>>,
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub topic_id: Uuid,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub is_internal: bool,
     pub partitions: Vec<MetadataResponsePartition>,
-    /// In versions 8 and newer.
+    /// Present in versions 8 and newer.
     pub topic_authorized_operations: i32,
     pub unknown_tags: UnknownTags,
 }
@@ -302,7 +302,7 @@ impl MetadataResponseTopic<'_> {
 }
 
 impl MetadataResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> MetadataResponseTopic<'static> {
@@ -323,11 +323,11 @@ pub struct MetadataResponsePartition {
     pub error_code: i16,
     pub partition_index: i32,
     pub leader_id: i32,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub leader_epoch: i32,
     pub replica_nodes: Vec<i32>,
     pub isr_nodes: Vec<i32>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub offline_replicas: Vec<i32>,
     pub unknown_tags: UnknownTags,
 }

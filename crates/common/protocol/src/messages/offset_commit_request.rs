@@ -50,9 +50,9 @@ pub struct OffsetCommitRequest<'a> {
     pub group_id: Cow<'a, str>,
     pub generation_id_or_member_epoch: i32,
     pub member_id: Cow<'a, str>,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub group_instance_id: Option<Cow<'a, str>>,
-    /// In versions 2 to 4.
+    /// Present in versions 2 to 4.
     pub retention_time_ms: i64,
     pub topics: Vec<OffsetCommitRequestTopic<'a>>,
     pub unknown_tags: UnknownTags,
@@ -129,7 +129,7 @@ impl Encode for OffsetCommitRequest<'_> {
 }
 
 impl OffsetCommitRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetCommitRequest<'static> {
@@ -147,9 +147,9 @@ impl OffsetCommitRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct OffsetCommitRequestTopic<'a> {
-    /// In versions 0 to 9.
+    /// Present in versions 0 to 9.
     pub name: Cow<'a, str>,
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub topic_id: Uuid,
     pub partitions: Vec<OffsetCommitRequestPartition<'a>>,
     pub unknown_tags: UnknownTags,
@@ -196,7 +196,7 @@ impl Encode for OffsetCommitRequestTopic<'_> {
 }
 
 impl OffsetCommitRequestTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetCommitRequestTopic<'static> {
@@ -213,7 +213,7 @@ impl OffsetCommitRequestTopic<'_> {
 pub struct OffsetCommitRequestPartition<'a> {
     pub partition_index: i32,
     pub committed_offset: i64,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub committed_leader_epoch: i32,
     pub committed_metadata: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
@@ -267,7 +267,7 @@ impl Encode for OffsetCommitRequestPartition<'_> {
 }
 
 impl OffsetCommitRequestPartition<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetCommitRequestPartition<'static> {

@@ -15,7 +15,7 @@ impl Message for OffsetCommitResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct OffsetCommitResponse<'a> {
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub throttle_time_ms: i32,
     pub topics: Vec<OffsetCommitResponseTopic<'a>>,
     pub unknown_tags: UnknownTags,
@@ -69,7 +69,7 @@ impl Response for OffsetCommitResponse<'_> {
 }
 
 impl OffsetCommitResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetCommitResponse<'static> {
@@ -83,9 +83,9 @@ impl OffsetCommitResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct OffsetCommitResponseTopic<'a> {
-    /// In versions 0 to 9.
+    /// Present in versions 0 to 9.
     pub name: Cow<'a, str>,
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub topic_id: Uuid,
     pub partitions: Vec<OffsetCommitResponsePartition>,
     pub unknown_tags: UnknownTags,
@@ -139,7 +139,7 @@ impl OffsetCommitResponseTopic<'_> {
 }
 
 impl OffsetCommitResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetCommitResponseTopic<'static> {

@@ -16,13 +16,13 @@ impl Message for OffsetCommitValue<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetCommitValue<'a> {
     pub offset: i64,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub leader_epoch: i32,
     pub metadata: Cow<'a, str>,
     pub commit_timestamp: i64,
-    /// In versions 1.
+    /// Present in versions 1.
     pub expire_timestamp: i64,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub topic_id: Uuid,
     pub unknown_tags: UnknownTags,
 }
@@ -110,7 +110,7 @@ impl Encode for OffsetCommitValue<'_> {
 }
 
 impl OffsetCommitValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetCommitValue<'static> {

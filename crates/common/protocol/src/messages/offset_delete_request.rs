@@ -60,7 +60,7 @@ impl Encode for OffsetDeleteRequest<'_> {
 }
 
 impl OffsetDeleteRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetDeleteRequest<'static> {
@@ -101,7 +101,7 @@ impl Encode for OffsetDeleteRequestTopic<'_> {
 }
 
 impl OffsetDeleteRequestTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetDeleteRequestTopic<'static> {

@@ -57,7 +57,7 @@ impl Response for OffsetDeleteResponse<'_> {
 }
 
 impl OffsetDeleteResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetDeleteResponse<'static> {
@@ -106,7 +106,7 @@ impl OffsetDeleteResponseTopic<'_> {
 }
 
 impl OffsetDeleteResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetDeleteResponseTopic<'static> {

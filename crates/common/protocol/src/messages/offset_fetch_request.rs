@@ -61,13 +61,13 @@ impl Request for OffsetFetchRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetchRequest<'a> {
-    /// In versions 0 to 7.
+    /// Present in versions 0 to 7.
     pub group_id: Cow<'a, str>,
-    /// In versions 0 to 7.
+    /// Present in versions 0 to 7.
     pub topics: Option<Vec<OffsetFetchRequestTopic<'a>>>,
-    /// In versions 8 and newer.
+    /// Present in versions 8 and newer.
     pub groups: Vec<OffsetFetchRequestGroup<'a>>,
-    /// In versions 7 and newer.
+    /// Present in versions 7 and newer.
     pub require_stable: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -167,7 +167,7 @@ impl Encode for OffsetFetchRequest<'_> {
 }
 
 impl OffsetFetchRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchRequest<'static> {
@@ -219,7 +219,7 @@ impl Encode for OffsetFetchRequestTopic<'_> {
 }
 
 impl OffsetFetchRequestTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchRequestTopic<'static> {
@@ -234,9 +234,9 @@ impl OffsetFetchRequestTopic<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetchRequestGroup<'a> {
     pub group_id: Cow<'a, str>,
-    /// In versions 9 and newer.
+    /// Present in versions 9 and newer.
     pub member_id: Option<Cow<'a, str>>,
-    /// In versions 9 and newer.
+    /// Present in versions 9 and newer.
     pub member_epoch: i32,
     pub topics: Option<Vec<OffsetFetchRequestTopics<'a>>>,
     pub unknown_tags: UnknownTags,
@@ -293,7 +293,7 @@ impl Encode for OffsetFetchRequestGroup<'_> {
 }
 
 impl OffsetFetchRequestGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchRequestGroup<'static> {
@@ -309,9 +309,9 @@ impl OffsetFetchRequestGroup<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct OffsetFetchRequestTopics<'a> {
-    /// In versions 8 to 9.
+    /// Present in versions 8 to 9.
     pub name: Cow<'a, str>,
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub topic_id: Uuid,
     pub partition_indexes: Vec<i32>,
     pub unknown_tags: UnknownTags,
@@ -354,7 +354,7 @@ impl Encode for OffsetFetchRequestTopics<'_> {
 }
 
 impl OffsetFetchRequestTopics<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchRequestTopics<'static> {

@@ -15,13 +15,13 @@ impl Message for OffsetFetchResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct OffsetFetchResponse<'a> {
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub throttle_time_ms: i32,
-    /// In versions 0 to 7.
+    /// Present in versions 0 to 7.
     pub topics: Vec<OffsetFetchResponseTopic<'a>>,
-    /// In versions 2 to 7.
+    /// Present in versions 2 to 7.
     pub error_code: i16,
-    /// In versions 8 and newer.
+    /// Present in versions 8 and newer.
     pub groups: Vec<OffsetFetchResponseGroup<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -103,7 +103,7 @@ impl Response for OffsetFetchResponse<'_> {
 }
 
 impl OffsetFetchResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchResponse<'static> {
@@ -162,7 +162,7 @@ impl OffsetFetchResponseTopic<'_> {
 }
 
 impl OffsetFetchResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchResponseTopic<'static> {
@@ -178,7 +178,7 @@ impl OffsetFetchResponseTopic<'_> {
 pub struct OffsetFetchResponsePartition<'a> {
     pub partition_index: i32,
     pub committed_offset: i64,
-    /// In versions 5 to 7.
+    /// Present in versions 5 to 7.
     pub committed_leader_epoch: i32,
     pub metadata: Option<Cow<'a, str>>,
     pub error_code: i16,
@@ -243,7 +243,7 @@ impl OffsetFetchResponsePartition<'_> {
 }
 
 impl OffsetFetchResponsePartition<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchResponsePartition<'static> {
@@ -302,7 +302,7 @@ impl OffsetFetchResponseGroup<'_> {
 }
 
 impl OffsetFetchResponseGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchResponseGroup<'static> {
@@ -317,9 +317,9 @@ impl OffsetFetchResponseGroup<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct OffsetFetchResponseTopics<'a> {
-    /// In versions 8 to 9.
+    /// Present in versions 8 to 9.
     pub name: Cow<'a, str>,
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub topic_id: Uuid,
     pub partitions: Vec<OffsetFetchResponsePartitions<'a>>,
     pub unknown_tags: UnknownTags,
@@ -369,7 +369,7 @@ impl OffsetFetchResponseTopics<'_> {
 }
 
 impl OffsetFetchResponseTopics<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchResponseTopics<'static> {
@@ -442,7 +442,7 @@ impl OffsetFetchResponsePartitions<'_> {
 }
 
 impl OffsetFetchResponsePartitions<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetFetchResponsePartitions<'static> {

@@ -45,7 +45,7 @@ impl Request for OffsetForLeaderEpochRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetForLeaderEpochRequest<'a> {
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub replica_id: i32,
     pub topics: Vec<OffsetForLeaderTopic<'a>>,
     pub unknown_tags: UnknownTags,
@@ -98,7 +98,7 @@ impl Encode for OffsetForLeaderEpochRequest<'_> {
 }
 
 impl OffsetForLeaderEpochRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetForLeaderEpochRequest<'static> {
@@ -148,7 +148,7 @@ impl Encode for OffsetForLeaderTopic<'_> {
 }
 
 impl OffsetForLeaderTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetForLeaderTopic<'static> {

@@ -63,7 +63,7 @@ impl Response for OffsetForLeaderEpochResponse<'_> {
 }
 
 impl OffsetForLeaderEpochResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetForLeaderEpochResponse<'static> {
@@ -120,7 +120,7 @@ impl OffsetForLeaderTopicResult<'_> {
 }
 
 impl OffsetForLeaderTopicResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> OffsetForLeaderTopicResult<'static> {

@@ -22,11 +22,11 @@ pub struct PartitionChangeRecord {
     pub removing_replicas: Option<Vec<i32>>,
     pub adding_replicas: Option<Vec<i32>>,
     pub leader_recovery_state: i8,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub directories: Option<Vec<Uuid>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub last_known_elr: Option<Vec<i32>>,
     pub unknown_tags: UnknownTags,
 }

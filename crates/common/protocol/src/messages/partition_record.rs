@@ -24,11 +24,11 @@ pub struct PartitionRecord {
     pub leader_recovery_state: i8,
     pub leader_epoch: i32,
     pub partition_epoch: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub directories: Vec<Uuid>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub last_known_elr: Option<Vec<i32>>,
     pub unknown_tags: UnknownTags,
 }

@@ -98,7 +98,7 @@ impl Encode for ProduceRequest<'_> {
 }
 
 impl ProduceRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ProduceRequest<'static> {
@@ -114,9 +114,9 @@ impl ProduceRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct TopicProduceData<'a> {
-    /// In versions 0 to 12.
+    /// Present in versions 0 to 12.
     pub name: Cow<'a, str>,
-    /// In versions 13 and newer.
+    /// Present in versions 13 and newer.
     pub topic_id: Uuid,
     pub partition_data: Vec<PartitionProduceData<'a>>,
     pub unknown_tags: UnknownTags,
@@ -163,7 +163,7 @@ impl Encode for TopicProduceData<'_> {
 }
 
 impl TopicProduceData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicProduceData<'static> {
@@ -211,7 +211,7 @@ impl Encode for PartitionProduceData<'_> {
 }
 
 impl PartitionProduceData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionProduceData<'static> {

@@ -18,7 +18,7 @@ impl Message for ProduceResponse<'_> {
 pub struct ProduceResponse<'a> {
     pub responses: Vec<TopicProduceResponse<'a>>,
     pub throttle_time_ms: i32,
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub node_endpoints: Vec<NodeEndpoint<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -100,7 +100,7 @@ impl Response for ProduceResponse<'_> {
 }
 
 impl ProduceResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ProduceResponse<'static> {
@@ -115,9 +115,9 @@ impl ProduceResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct TopicProduceResponse<'a> {
-    /// In versions 0 to 12.
+    /// Present in versions 0 to 12.
     pub name: Cow<'a, str>,
-    /// In versions 13 and newer.
+    /// Present in versions 13 and newer.
     pub topic_id: Uuid,
     pub partition_responses: Vec<PartitionProduceResponse<'a>>,
     pub unknown_tags: UnknownTags,
@@ -172,7 +172,7 @@ impl TopicProduceResponse<'_> {
 }
 
 impl TopicProduceResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicProduceResponse<'static> {
@@ -191,13 +191,13 @@ pub struct PartitionProduceResponse<'a> {
     pub error_code: i16,
     pub base_offset: i64,
     pub log_append_time_ms: i64,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub log_start_offset: i64,
-    /// In versions 8 and newer.
+    /// Present in versions 8 and newer.
     pub record_errors: Vec<BatchIndexAndErrorMessage<'a>>,
-    /// In versions 8 and newer.
+    /// Present in versions 8 and newer.
     pub error_message: Option<Cow<'a, str>>,
-    /// In versions 10 and newer.
+    /// Present in versions 10 and newer.
     pub current_leader: LeaderIdAndEpoch,
     pub unknown_tags: UnknownTags,
 }
@@ -307,7 +307,7 @@ impl PartitionProduceResponse<'_> {
 }
 
 impl PartitionProduceResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionProduceResponse<'static> {
@@ -360,7 +360,7 @@ impl Encode for BatchIndexAndErrorMessage<'_> {
 }
 
 impl BatchIndexAndErrorMessage<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> BatchIndexAndErrorMessage<'static> {
@@ -443,7 +443,7 @@ impl Encode for NodeEndpoint<'_> {
 }
 
 impl NodeEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> NodeEndpoint<'static> {

@@ -70,7 +70,7 @@ impl Encode for PushTelemetryRequest<'_> {
 }
 
 impl PushTelemetryRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PushTelemetryRequest<'static> {

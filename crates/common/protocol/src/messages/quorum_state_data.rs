@@ -14,16 +14,16 @@ impl Message for QuorumStateData<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuorumStateData<'a> {
-    /// In versions 0.
+    /// Present in versions 0.
     pub cluster_id: Cow<'a, str>,
     pub leader_id: i32,
     pub leader_epoch: i32,
     pub voted_id: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub voted_directory_id: Uuid,
-    /// In versions 0.
+    /// Present in versions 0.
     pub applied_offset: i64,
-    /// In versions 0.
+    /// Present in versions 0.
     pub current_voters: Option<Vec<Voter>>,
     pub unknown_tags: UnknownTags,
 }
@@ -116,7 +116,7 @@ impl Encode for QuorumStateData<'_> {
 }
 
 impl QuorumStateData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> QuorumStateData<'static> {

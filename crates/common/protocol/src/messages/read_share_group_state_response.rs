@@ -55,7 +55,7 @@ impl Response for ReadShareGroupStateResponse<'_> {
 }
 
 impl ReadShareGroupStateResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReadShareGroupStateResponse<'static> {
@@ -105,7 +105,7 @@ impl ReadStateResult<'_> {
 }
 
 impl ReadStateResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReadStateResult<'static> {
@@ -168,7 +168,7 @@ impl PartitionResult<'_> {
 }
 
 impl PartitionResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionResult<'static> {

@@ -84,7 +84,7 @@ impl Encode for ReadShareGroupStateSummaryRequest<'_> {
 }
 
 impl ReadShareGroupStateSummaryRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReadShareGroupStateSummaryRequest<'static> {

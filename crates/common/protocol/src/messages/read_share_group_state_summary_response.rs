@@ -55,7 +55,7 @@ impl Response for ReadShareGroupStateSummaryResponse<'_> {
 }
 
 impl ReadShareGroupStateSummaryResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReadShareGroupStateSummaryResponse<'static> {
@@ -105,7 +105,7 @@ impl ReadStateSummaryResult<'_> {
 }
 
 impl ReadStateSummaryResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ReadStateSummaryResult<'static> {
@@ -125,7 +125,7 @@ pub struct PartitionResult<'a> {
     pub state_epoch: i32,
     pub leader_epoch: i32,
     pub start_offset: i64,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub delivery_complete_count: i32,
     pub unknown_tags: UnknownTags,
 }
@@ -188,7 +188,7 @@ impl PartitionResult<'_> {
 }
 
 impl PartitionResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionResult<'static> {

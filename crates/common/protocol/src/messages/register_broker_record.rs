@@ -16,7 +16,7 @@ impl Message for RegisterBrokerRecord<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct RegisterBrokerRecord<'a> {
     pub broker_id: i32,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub is_migrating_zk_broker: bool,
     pub incarnation_id: Uuid,
     pub broker_epoch: i64,
@@ -24,11 +24,11 @@ pub struct RegisterBrokerRecord<'a> {
     pub features: Vec<BrokerFeature<'a>>,
     pub rack: Option<Cow<'a, str>>,
     pub fenced: bool,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub in_controlled_shutdown: bool,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub log_dirs: Vec<Uuid>,
-    /// In versions 4 and newer.
+    /// Present in versions 4 and newer.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
     pub unknown_tags: UnknownTags,
 }
@@ -176,7 +176,7 @@ impl Encode for RegisterBrokerRecord<'_> {
 }
 
 impl RegisterBrokerRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RegisterBrokerRecord<'static> {
@@ -232,7 +232,7 @@ impl Encode for BrokerEndpoint<'_> {
 }
 
 impl BrokerEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> BrokerEndpoint<'static> {
@@ -278,7 +278,7 @@ impl Encode for BrokerFeature<'_> {
 }
 
 impl BrokerFeature<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> BrokerFeature<'static> {

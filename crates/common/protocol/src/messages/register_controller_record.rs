@@ -62,7 +62,7 @@ impl Encode for RegisterControllerRecord<'_> {
 }
 
 impl RegisterControllerRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RegisterControllerRecord<'static> {
@@ -112,7 +112,7 @@ impl Encode for ControllerEndpoint<'_> {
 }
 
 impl ControllerEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ControllerEndpoint<'static> {
@@ -158,7 +158,7 @@ impl Encode for ControllerFeature<'_> {
 }
 
 impl ControllerFeature<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ControllerFeature<'static> {

@@ -97,7 +97,7 @@ impl Encode for RemoteLogSegmentMetadataRecord<'_> {
 }
 
 impl RemoteLogSegmentMetadataRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemoteLogSegmentMetadataRecord<'static> {
@@ -147,7 +147,7 @@ impl Encode for RemoteLogSegmentIdEntry<'_> {
 }
 
 impl RemoteLogSegmentIdEntry<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemoteLogSegmentIdEntry<'static> {
@@ -191,7 +191,7 @@ impl Encode for TopicIdPartitionEntry<'_> {
 }
 
 impl TopicIdPartitionEntry<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicIdPartitionEntry<'static> {

@@ -97,7 +97,7 @@ impl Encode for RemoteLogSegmentMetadataSnapshotRecord<'_> {
 }
 
 impl RemoteLogSegmentMetadataSnapshotRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemoteLogSegmentMetadataSnapshotRecord<'static> {

@@ -56,7 +56,7 @@ impl Encode for RemoteLogSegmentMetadataUpdateRecord<'_> {
 }
 
 impl RemoteLogSegmentMetadataUpdateRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemoteLogSegmentMetadataUpdateRecord<'static> {
@@ -100,7 +100,7 @@ impl Encode for RemoteLogSegmentIdEntry<'_> {
 }
 
 impl RemoteLogSegmentIdEntry<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemoteLogSegmentIdEntry<'static> {
@@ -144,7 +144,7 @@ impl Encode for TopicIdPartitionEntry<'_> {
 }
 
 impl TopicIdPartitionEntry<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicIdPartitionEntry<'static> {

@@ -53,7 +53,7 @@ impl Encode for RemotePartitionDeleteMetadataRecord<'_> {
 }
 
 impl RemotePartitionDeleteMetadataRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemotePartitionDeleteMetadataRecord<'static> {
@@ -99,7 +99,7 @@ impl Encode for TopicIdPartitionEntry<'_> {
 }
 
 impl TopicIdPartitionEntry<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicIdPartitionEntry<'static> {

@@ -75,7 +75,7 @@ impl Encode for RemoveRaftVoterRequest<'_> {
 }
 
 impl RemoveRaftVoterRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemoveRaftVoterRequest<'static> {

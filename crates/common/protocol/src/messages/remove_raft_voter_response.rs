@@ -68,7 +68,7 @@ impl Response for RemoveRaftVoterResponse<'_> {
 }
 
 impl RemoveRaftVoterResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemoveRaftVoterResponse<'static> {

@@ -46,7 +46,7 @@ impl Encode for RemoveUserScramCredentialRecord<'_> {
 }
 
 impl RemoveUserScramCredentialRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RemoveUserScramCredentialRecord<'static> {

@@ -66,7 +66,7 @@ impl Encode for RenewDelegationTokenRequest<'_> {
 }
 
 impl RenewDelegationTokenRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> RenewDelegationTokenRequest<'static> {

@@ -63,7 +63,7 @@ impl Encode for SaslAuthenticateRequest<'_> {
 }
 
 impl SaslAuthenticateRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> SaslAuthenticateRequest<'static> {

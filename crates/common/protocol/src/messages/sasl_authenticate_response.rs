@@ -17,7 +17,7 @@ pub struct SaslAuthenticateResponse<'a> {
     pub error_code: i16,
     pub error_message: Option<Cow<'a, str>>,
     pub auth_bytes: Cow<'a, [u8]>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub session_lifetime_ms: i64,
     pub unknown_tags: UnknownTags,
 }
@@ -83,7 +83,7 @@ impl Response for SaslAuthenticateResponse<'_> {
 }
 
 impl SaslAuthenticateResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> SaslAuthenticateResponse<'static> {

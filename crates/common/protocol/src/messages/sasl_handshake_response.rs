@@ -54,7 +54,7 @@ impl Response for SaslHandshakeResponse<'_> {
 }
 
 impl SaslHandshakeResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> SaslHandshakeResponse<'static> {

@@ -31,7 +31,7 @@ pub struct ShareAcknowledgeRequest<'a> {
     pub group_id: Option<Cow<'a, str>>,
     pub member_id: Option<Cow<'a, str>>,
     pub share_session_epoch: i32,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub is_renew_ack: bool,
     pub topics: Vec<AcknowledgeTopic>,
     pub unknown_tags: UnknownTags,
@@ -95,7 +95,7 @@ impl Encode for ShareAcknowledgeRequest<'_> {
 }
 
 impl ShareAcknowledgeRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareAcknowledgeRequest<'static> {

@@ -18,7 +18,7 @@ pub struct ShareAcknowledgeResponse<'a> {
     pub throttle_time_ms: i32,
     pub error_code: i16,
     pub error_message: Option<Cow<'a, str>>,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub acquisition_lock_timeout_ms: i32,
     pub responses: Vec<ShareAcknowledgeTopicResponse<'a>>,
     pub node_endpoints: Vec<NodeEndpoint<'a>>,
@@ -78,7 +78,7 @@ impl Response for ShareAcknowledgeResponse<'_> {
 }
 
 impl ShareAcknowledgeResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareAcknowledgeResponse<'static> {
@@ -133,7 +133,7 @@ impl ShareAcknowledgeTopicResponse<'_> {
 }
 
 impl ShareAcknowledgeTopicResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareAcknowledgeTopicResponse<'static> {
@@ -187,7 +187,7 @@ impl PartitionData<'_> {
 }
 
 impl PartitionData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionData<'static> {
@@ -264,7 +264,7 @@ impl Encode for NodeEndpoint<'_> {
 }
 
 impl NodeEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> NodeEndpoint<'static> {

@@ -36,9 +36,9 @@ pub struct ShareFetchRequest<'a> {
     pub max_bytes: i32,
     pub max_records: i32,
     pub batch_size: i32,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub share_acquire_mode: i8,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub is_renew_ack: bool,
     pub topics: Vec<FetchTopic>,
     pub forgotten_topics_data: Vec<ForgottenTopic>,
@@ -131,7 +131,7 @@ impl Encode for ShareFetchRequest<'_> {
 }
 
 impl ShareFetchRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareFetchRequest<'static> {

@@ -74,7 +74,7 @@ impl Response for ShareFetchResponse<'_> {
 }
 
 impl ShareFetchResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareFetchResponse<'static> {
@@ -129,7 +129,7 @@ impl ShareFetchableTopicResponse<'_> {
 }
 
 impl ShareFetchableTopicResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareFetchableTopicResponse<'static> {
@@ -198,7 +198,7 @@ impl PartitionData<'_> {
 }
 
 impl PartitionData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionData<'static> {
@@ -310,7 +310,7 @@ impl Encode for NodeEndpoint<'_> {
 }
 
 impl NodeEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> NodeEndpoint<'static> {

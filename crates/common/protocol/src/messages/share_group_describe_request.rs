@@ -74,7 +74,7 @@ impl Encode for ShareGroupDescribeRequest<'_> {
 }
 
 impl ShareGroupDescribeRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareGroupDescribeRequest<'static> {

@@ -58,7 +58,7 @@ impl Response for ShareGroupDescribeResponse<'_> {
 }
 
 impl ShareGroupDescribeResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareGroupDescribeResponse<'static> {
@@ -105,7 +105,7 @@ impl Encode for TopicPartitions<'_> {
 }
 
 impl TopicPartitions<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicPartitions<'static> {
@@ -147,7 +147,7 @@ impl Encode for Assignment<'_> {
 }
 
 impl Assignment<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Assignment<'static> {
@@ -235,7 +235,7 @@ impl DescribedGroup<'_> {
 }
 
 impl DescribedGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribedGroup<'static> {
@@ -301,7 +301,7 @@ impl Encode for Member<'_> {
 }
 
 impl Member<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Member<'static> {

@@ -72,7 +72,7 @@ impl Encode for ShareGroupHeartbeatRequest<'_> {
 }
 
 impl ShareGroupHeartbeatRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareGroupHeartbeatRequest<'static> {

@@ -43,7 +43,7 @@ impl Encode for ShareGroupMemberMetadataKey<'_> {
 }
 
 impl ShareGroupMemberMetadataKey<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareGroupMemberMetadataKey<'static> {

@@ -67,7 +67,7 @@ impl Encode for ShareGroupMemberMetadataValue<'_> {
 }
 
 impl ShareGroupMemberMetadataValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareGroupMemberMetadataValue<'static> {

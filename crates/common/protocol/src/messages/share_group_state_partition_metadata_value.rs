@@ -59,7 +59,7 @@ impl Encode for ShareGroupStatePartitionMetadataValue<'_> {
 }
 
 impl ShareGroupStatePartitionMetadataValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareGroupStatePartitionMetadataValue<'static> {
@@ -107,7 +107,7 @@ impl Encode for TopicPartitionsInfo<'_> {
 }
 
 impl TopicPartitionsInfo<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicPartitionsInfo<'static> {
@@ -149,7 +149,7 @@ impl Encode for TopicInfo<'_> {
 }
 
 impl TopicInfo<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicInfo<'static> {

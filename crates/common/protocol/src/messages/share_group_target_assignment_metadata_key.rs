@@ -40,7 +40,7 @@ impl Encode for ShareGroupTargetAssignmentMetadataKey<'_> {
 }
 
 impl ShareGroupTargetAssignmentMetadataKey<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareGroupTargetAssignmentMetadataKey<'static> {

@@ -47,7 +47,7 @@ impl Encode for ShareSnapshotKey<'_> {
 }
 
 impl ShareSnapshotKey<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> ShareSnapshotKey<'static> {

@@ -86,7 +86,7 @@ impl Encode for StreamsGroupCurrentMemberAssignmentValue<'_> {
 }
 
 impl StreamsGroupCurrentMemberAssignmentValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupCurrentMemberAssignmentValue<'static> {
@@ -188,7 +188,7 @@ impl Encode for TaskIds<'_> {
 }
 
 impl TaskIds<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TaskIds<'static> {

@@ -40,7 +40,7 @@ impl Request for StreamsGroupDescribeRequest<'_> {
 pub struct StreamsGroupDescribeRequest<'a> {
     pub group_ids: Vec<Cow<'a, str>>,
     pub include_authorized_operations: bool,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub include_topology_description: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -89,7 +89,7 @@ impl Encode for StreamsGroupDescribeRequest<'_> {
 }
 
 impl StreamsGroupDescribeRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupDescribeRequest<'static> {

@@ -57,7 +57,7 @@ impl Response for StreamsGroupDescribeResponse<'_> {
 }
 
 impl StreamsGroupDescribeResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupDescribeResponse<'static> {
@@ -98,7 +98,7 @@ impl Encode for Endpoint<'_> {
 }
 
 impl Endpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Endpoint<'static> {
@@ -138,7 +138,7 @@ impl Encode for TaskOffset<'_> {
 }
 
 impl TaskOffset<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TaskOffset<'static> {
@@ -192,7 +192,7 @@ impl Encode for Assignment<'_> {
 }
 
 impl Assignment<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Assignment<'static> {
@@ -237,7 +237,7 @@ impl Encode for TaskIds<'_> {
 }
 
 impl TaskIds<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TaskIds<'static> {
@@ -278,7 +278,7 @@ impl Encode for KeyValue<'_> {
 }
 
 impl KeyValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> KeyValue<'static> {
@@ -328,7 +328,7 @@ impl Encode for TopicInfo<'_> {
 }
 
 impl TopicInfo<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicInfo<'static> {
@@ -377,7 +377,7 @@ impl Encode for TopologyDescription<'_> {
 }
 
 impl TopologyDescription<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopologyDescription<'static> {
@@ -421,7 +421,7 @@ impl Encode for TopologyDescriptionSubtopology<'_> {
 }
 
 impl TopologyDescriptionSubtopology<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopologyDescriptionSubtopology<'static> {
@@ -462,7 +462,7 @@ impl Encode for TopologyDescriptionGlobalStore<'_> {
 }
 
 impl TopologyDescriptionGlobalStore<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopologyDescriptionGlobalStore<'static> {
@@ -524,7 +524,7 @@ impl Encode for TopologyDescriptionNode<'_> {
 }
 
 impl TopologyDescriptionNode<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopologyDescriptionNode<'static> {
@@ -551,11 +551,11 @@ pub struct DescribedGroup<'a> {
     pub topology: Option<Topology<'a>>,
     pub members: Vec<Member<'a>>,
     pub authorized_operations: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub topology_description: Option<TopologyDescription<'a>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub topology_description_status: i8,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub assignor_name: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
@@ -671,7 +671,7 @@ impl DescribedGroup<'_> {
 }
 
 impl DescribedGroup<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> DescribedGroup<'static> {
@@ -725,7 +725,7 @@ impl Encode for Topology<'_> {
 }
 
 impl Topology<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Topology<'static> {
@@ -789,7 +789,7 @@ impl Encode for Subtopology<'_> {
 }
 
 impl Subtopology<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Subtopology<'static> {
@@ -899,7 +899,7 @@ impl Encode for Member<'_> {
 }
 
 impl Member<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Member<'static> {

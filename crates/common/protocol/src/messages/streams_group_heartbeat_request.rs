@@ -160,7 +160,7 @@ impl Encode for StreamsGroupHeartbeatRequest<'_> {
 }
 
 impl StreamsGroupHeartbeatRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupHeartbeatRequest<'static> {
@@ -226,7 +226,7 @@ impl Encode for KeyValue<'_> {
 }
 
 impl KeyValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> KeyValue<'static> {
@@ -276,7 +276,7 @@ impl Encode for TopicInfo<'_> {
 }
 
 impl TopicInfo<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicInfo<'static> {
@@ -319,7 +319,7 @@ impl Encode for Endpoint<'_> {
 }
 
 impl Endpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Endpoint<'static> {
@@ -359,7 +359,7 @@ impl Encode for TaskOffset<'_> {
 }
 
 impl TaskOffset<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TaskOffset<'static> {
@@ -404,7 +404,7 @@ impl Encode for TaskIds<'_> {
 }
 
 impl TaskIds<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TaskIds<'static> {
@@ -448,7 +448,7 @@ impl Encode for Topology<'_> {
 }
 
 impl Topology<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Topology<'static> {
@@ -522,7 +522,7 @@ impl Encode for Subtopology<'_> {
 }
 
 impl Subtopology<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Subtopology<'static> {

@@ -20,16 +20,16 @@ pub struct StreamsGroupHeartbeatResponse<'a> {
     pub member_id: Cow<'a, str>,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
-    /// In versions 0.
+    /// Present in versions 0.
     pub acceptable_recovery_lag_legacy: i32,
     pub task_offset_interval_ms: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub acceptable_recovery_lag: i64,
     pub status: Option<Vec<Status<'a>>>,
     pub active_tasks: Option<Vec<TaskIds<'a>>>,
     pub standby_tasks: Option<Vec<TaskIds<'a>>>,
     pub warmup_tasks: Option<Vec<TaskIds<'a>>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub topology_description_required: bool,
     pub endpoint_information_epoch: i32,
     pub partitions_by_user_endpoint: Option<Vec<EndpointToPartitions<'a>>>,
@@ -165,7 +165,7 @@ impl Response for StreamsGroupHeartbeatResponse<'_> {
 }
 
 impl StreamsGroupHeartbeatResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupHeartbeatResponse<'static> {
@@ -228,7 +228,7 @@ impl Encode for Status<'_> {
 }
 
 impl Status<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Status<'static> {
@@ -272,7 +272,7 @@ impl Encode for TopicPartition<'_> {
 }
 
 impl TopicPartition<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicPartition<'static> {
@@ -316,7 +316,7 @@ impl Encode for TaskIds<'_> {
 }
 
 impl TaskIds<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TaskIds<'static> {
@@ -357,7 +357,7 @@ impl Encode for Endpoint<'_> {
 }
 
 impl Endpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Endpoint<'static> {
@@ -403,7 +403,7 @@ impl Encode for EndpointToPartitions<'_> {
 }
 
 impl EndpointToPartitions<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> EndpointToPartitions<'static> {

@@ -93,7 +93,7 @@ impl Encode for StreamsGroupMemberMetadataValue<'_> {
 }
 
 impl StreamsGroupMemberMetadataValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupMemberMetadataValue<'static> {
@@ -141,7 +141,7 @@ impl Encode for Endpoint<'_> {
 }
 
 impl Endpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Endpoint<'static> {
@@ -178,7 +178,7 @@ impl Encode for KeyValue<'_> {
 }
 
 impl KeyValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> KeyValue<'static> {

@@ -131,7 +131,7 @@ impl Encode for StreamsGroupMetadataValue<'_> {
 }
 
 impl StreamsGroupMetadataValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupMetadataValue<'static> {
@@ -178,7 +178,7 @@ impl Encode for LastAssignmentConfig<'_> {
 }
 
 impl LastAssignmentConfig<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> LastAssignmentConfig<'static> {

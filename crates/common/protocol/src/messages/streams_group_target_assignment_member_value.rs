@@ -58,7 +58,7 @@ impl Encode for StreamsGroupTargetAssignmentMemberValue<'_> {
 }
 
 impl StreamsGroupTargetAssignmentMemberValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupTargetAssignmentMemberValue<'static> {
@@ -103,7 +103,7 @@ impl Encode for TaskIds<'_> {
 }
 
 impl TaskIds<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TaskIds<'static> {

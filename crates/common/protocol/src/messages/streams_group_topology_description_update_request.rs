@@ -67,7 +67,7 @@ impl Encode for StreamsGroupTopologyDescriptionUpdateRequest<'_> {
 }
 
 impl StreamsGroupTopologyDescriptionUpdateRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupTopologyDescriptionUpdateRequest<'static> {
@@ -116,7 +116,7 @@ impl Encode for TopologyDescription<'_> {
 }
 
 impl TopologyDescription<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopologyDescription<'static> {
@@ -160,7 +160,7 @@ impl Encode for TopologyDescriptionSubtopology<'_> {
 }
 
 impl TopologyDescriptionSubtopology<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopologyDescriptionSubtopology<'static> {
@@ -201,7 +201,7 @@ impl Encode for TopologyDescriptionGlobalStore<'_> {
 }
 
 impl TopologyDescriptionGlobalStore<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopologyDescriptionGlobalStore<'static> {
@@ -263,7 +263,7 @@ impl Encode for TopologyDescriptionNode<'_> {
 }
 
 impl TopologyDescriptionNode<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopologyDescriptionNode<'static> {

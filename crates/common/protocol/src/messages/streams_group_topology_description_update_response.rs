@@ -57,7 +57,7 @@ impl Response for StreamsGroupTopologyDescriptionUpdateResponse<'_> {
 }
 
 impl StreamsGroupTopologyDescriptionUpdateResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupTopologyDescriptionUpdateResponse<'static> {

@@ -49,7 +49,7 @@ impl Encode for StreamsGroupTopologyValue<'_> {
 }
 
 impl StreamsGroupTopologyValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> StreamsGroupTopologyValue<'static> {
@@ -90,7 +90,7 @@ impl Encode for TopicConfig<'_> {
 }
 
 impl TopicConfig<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicConfig<'static> {
@@ -140,7 +140,7 @@ impl Encode for TopicInfo<'_> {
 }
 
 impl TopicInfo<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicInfo<'static> {
@@ -216,7 +216,7 @@ impl Encode for Subtopology<'_> {
 }
 
 impl Subtopology<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Subtopology<'static> {

@@ -30,11 +30,11 @@ pub struct SyncGroupRequest<'a> {
     pub group_id: Cow<'a, str>,
     pub generation_id: i32,
     pub member_id: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub group_instance_id: Option<Cow<'a, str>>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub protocol_type: Option<Cow<'a, str>>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub protocol_name: Option<Cow<'a, str>>,
     pub assignments: Vec<SyncGroupRequestAssignment<'a>>,
     pub unknown_tags: UnknownTags,
@@ -103,7 +103,7 @@ impl Encode for SyncGroupRequest<'_> {
 }
 
 impl SyncGroupRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> SyncGroupRequest<'static> {
@@ -155,7 +155,7 @@ impl Encode for SyncGroupRequestAssignment<'_> {
 }
 
 impl SyncGroupRequestAssignment<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> SyncGroupRequestAssignment<'static> {

@@ -14,12 +14,12 @@ impl Message for SyncGroupResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct SyncGroupResponse<'a> {
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub throttle_time_ms: i32,
     pub error_code: i16,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub protocol_type: Option<Cow<'a, str>>,
-    /// In versions 5 and newer.
+    /// Present in versions 5 and newer.
     pub protocol_name: Option<Cow<'a, str>>,
     pub assignment: Cow<'a, [u8]>,
     pub unknown_tags: UnknownTags,
@@ -84,7 +84,7 @@ impl Response for SyncGroupResponse<'_> {
 }
 
 impl SyncGroupResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> SyncGroupResponse<'static> {

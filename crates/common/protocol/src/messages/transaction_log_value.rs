@@ -15,19 +15,19 @@ impl Message for TransactionLogValue<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactionLogValue<'a> {
     pub producer_id: i64,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub previous_producer_id: i64,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub next_producer_id: i64,
     pub producer_epoch: i16,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub next_producer_epoch: i16,
     pub transaction_timeout_ms: i32,
     pub transaction_status: i8,
     pub transaction_partitions: Option<Vec<PartitionsSchema<'a>>>,
     pub transaction_last_update_timestamp_ms: i64,
     pub transaction_start_timestamp_ms: i64,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub client_transaction_version: i16,
     pub unknown_tags: UnknownTags,
 }
@@ -178,7 +178,7 @@ impl Encode for TransactionLogValue<'_> {
 }
 
 impl TransactionLogValue<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TransactionLogValue<'static> {
@@ -239,7 +239,7 @@ impl Encode for PartitionsSchema<'_> {
 }
 
 impl PartitionsSchema<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionsSchema<'static> {

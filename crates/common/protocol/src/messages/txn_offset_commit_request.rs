@@ -51,11 +51,11 @@ pub struct TxnOffsetCommitRequest<'a> {
     pub group_id: Cow<'a, str>,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub generation_id_or_member_epoch: i32,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub member_id: Cow<'a, str>,
-    /// In versions 3 and newer.
+    /// Present in versions 3 and newer.
     pub group_instance_id: Option<Cow<'a, str>>,
     pub topics: Vec<TxnOffsetCommitRequestTopic<'a>>,
     pub unknown_tags: UnknownTags,
@@ -153,7 +153,7 @@ impl Encode for TxnOffsetCommitRequest<'_> {
 }
 
 impl TxnOffsetCommitRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TxnOffsetCommitRequest<'static> {
@@ -173,9 +173,9 @@ impl TxnOffsetCommitRequest<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct TxnOffsetCommitRequestTopic<'a> {
-    /// In versions 0 to 5.
+    /// Present in versions 0 to 5.
     pub name: Cow<'a, str>,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitRequestPartition<'a>>,
     pub unknown_tags: UnknownTags,
@@ -222,7 +222,7 @@ impl Encode for TxnOffsetCommitRequestTopic<'_> {
 }
 
 impl TxnOffsetCommitRequestTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TxnOffsetCommitRequestTopic<'static> {
@@ -239,7 +239,7 @@ impl TxnOffsetCommitRequestTopic<'_> {
 pub struct TxnOffsetCommitRequestPartition<'a> {
     pub partition_index: i32,
     pub committed_offset: i64,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub committed_leader_epoch: i32,
     pub committed_metadata: Option<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
@@ -293,7 +293,7 @@ impl Encode for TxnOffsetCommitRequestPartition<'_> {
 }
 
 impl TxnOffsetCommitRequestPartition<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TxnOffsetCommitRequestPartition<'static> {

@@ -64,7 +64,7 @@ impl Response for TxnOffsetCommitResponse<'_> {
 }
 
 impl TxnOffsetCommitResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TxnOffsetCommitResponse<'static> {
@@ -78,9 +78,9 @@ impl TxnOffsetCommitResponse<'_> {
 
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct TxnOffsetCommitResponseTopic<'a> {
-    /// In versions 0 to 5.
+    /// Present in versions 0 to 5.
     pub name: Cow<'a, str>,
-    /// In versions 6 and newer.
+    /// Present in versions 6 and newer.
     pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitResponsePartition>,
     pub unknown_tags: UnknownTags,
@@ -135,7 +135,7 @@ impl TxnOffsetCommitResponseTopic<'_> {
 }
 
 impl TxnOffsetCommitResponseTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TxnOffsetCommitResponseTopic<'static> {

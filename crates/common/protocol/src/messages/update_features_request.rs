@@ -29,7 +29,7 @@ impl Request for UpdateFeaturesRequest<'_> {
 pub struct UpdateFeaturesRequest<'a> {
     pub timeout_ms: i32,
     pub feature_updates: Vec<FeatureUpdateKey<'a>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub validate_only: bool,
     pub unknown_tags: UnknownTags,
 }
@@ -86,7 +86,7 @@ impl Encode for UpdateFeaturesRequest<'_> {
 }
 
 impl UpdateFeaturesRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> UpdateFeaturesRequest<'static> {
@@ -103,9 +103,9 @@ impl UpdateFeaturesRequest<'_> {
 pub struct FeatureUpdateKey<'a> {
     pub feature: Cow<'a, str>,
     pub max_version_level: i16,
-    /// In versions 0.
+    /// Present in versions 0.
     pub allow_downgrade: bool,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub upgrade_type: i8,
     pub unknown_tags: UnknownTags,
 }
@@ -170,7 +170,7 @@ impl Encode for FeatureUpdateKey<'_> {
 }
 
 impl FeatureUpdateKey<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> FeatureUpdateKey<'static> {

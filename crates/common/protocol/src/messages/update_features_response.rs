@@ -17,7 +17,7 @@ pub struct UpdateFeaturesResponse<'a> {
     pub throttle_time_ms: i32,
     pub error_code: i16,
     pub error_message: Option<Cow<'a, str>>,
-    /// In versions 0 to 1.
+    /// Present in versions 0 to 1.
     pub results: Vec<UpdatableFeatureResult<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -80,7 +80,7 @@ impl Response for UpdateFeaturesResponse<'_> {
 }
 
 impl UpdateFeaturesResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> UpdateFeaturesResponse<'static> {
@@ -144,7 +144,7 @@ impl UpdatableFeatureResult<'_> {
 }
 
 impl UpdatableFeatureResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> UpdatableFeatureResult<'static> {

@@ -90,7 +90,7 @@ impl Encode for UpdateRaftVoterRequest<'_> {
 }
 
 impl UpdateRaftVoterRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> UpdateRaftVoterRequest<'static> {
@@ -138,7 +138,7 @@ impl Encode for Listener<'_> {
 }
 
 impl Listener<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Listener<'static> {

@@ -77,7 +77,7 @@ impl Response for UpdateRaftVoterResponse<'_> {
 }
 
 impl UpdateRaftVoterResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> UpdateRaftVoterResponse<'static> {
@@ -137,7 +137,7 @@ impl Encode for CurrentLeader<'_> {
 }
 
 impl CurrentLeader<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> CurrentLeader<'static> {

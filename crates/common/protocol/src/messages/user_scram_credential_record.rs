@@ -58,7 +58,7 @@ impl Encode for UserScramCredentialRecord<'_> {
 }
 
 impl UserScramCredentialRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> UserScramCredentialRecord<'static> {

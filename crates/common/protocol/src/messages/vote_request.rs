@@ -29,7 +29,7 @@ impl Request for VoteRequest<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct VoteRequest<'a> {
     pub cluster_id: Option<Cow<'a, str>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub voter_id: i32,
     pub topics: Vec<TopicData<'a>>,
     pub unknown_tags: UnknownTags,
@@ -83,7 +83,7 @@ impl Encode for VoteRequest<'_> {
 }
 
 impl VoteRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> VoteRequest<'static> {
@@ -128,7 +128,7 @@ impl Encode for TopicData<'_> {
 }
 
 impl TopicData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicData<'static> {
@@ -145,13 +145,13 @@ pub struct PartitionData {
     pub partition_index: i32,
     pub replica_epoch: i32,
     pub replica_id: i32,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub replica_directory_id: Uuid,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub voter_directory_id: Uuid,
     pub last_offset_epoch: i32,
     pub last_offset: i64,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub pre_vote: bool,
     pub unknown_tags: UnknownTags,
 }

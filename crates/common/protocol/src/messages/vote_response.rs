@@ -17,7 +17,7 @@ impl Message for VoteResponse<'_> {
 pub struct VoteResponse<'a> {
     pub error_code: i16,
     pub topics: Vec<TopicData<'a>>,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub node_endpoints: Vec<NodeEndpoint<'a>>,
     pub unknown_tags: UnknownTags,
 }
@@ -93,7 +93,7 @@ impl Response for VoteResponse<'_> {
 }
 
 impl VoteResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> VoteResponse<'static> {
@@ -145,7 +145,7 @@ impl TopicData<'_> {
 }
 
 impl TopicData<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> TopicData<'static> {
@@ -233,7 +233,7 @@ impl Encode for NodeEndpoint<'_> {
 }
 
 impl NodeEndpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> NodeEndpoint<'static> {

@@ -50,7 +50,7 @@ impl Encode for VotersRecord<'_> {
 }
 
 impl VotersRecord<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> VotersRecord<'static> {
@@ -100,7 +100,7 @@ impl Encode for Voter<'_> {
 }
 
 impl Voter<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Voter<'static> {
@@ -146,7 +146,7 @@ impl Encode for Endpoint<'_> {
 }
 
 impl Endpoint<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> Endpoint<'static> {

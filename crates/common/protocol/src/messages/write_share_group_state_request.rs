@@ -83,7 +83,7 @@ impl Encode for WriteShareGroupStateRequest<'_> {
 }
 
 impl WriteShareGroupStateRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WriteShareGroupStateRequest<'static> {
@@ -132,7 +132,7 @@ pub struct PartitionData {
     pub state_epoch: i32,
     pub leader_epoch: i32,
     pub start_offset: i64,
-    /// In versions 1 and newer.
+    /// Present in versions 1 and newer.
     pub delivery_complete_count: i32,
     pub state_batches: Vec<StateBatch>,
     pub unknown_tags: UnknownTags,

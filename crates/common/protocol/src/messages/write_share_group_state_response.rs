@@ -55,7 +55,7 @@ impl Response for WriteShareGroupStateResponse<'_> {
 }
 
 impl WriteShareGroupStateResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WriteShareGroupStateResponse<'static> {
@@ -105,7 +105,7 @@ impl WriteStateResult<'_> {
 }
 
 impl WriteStateResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WriteStateResult<'static> {
@@ -156,7 +156,7 @@ impl PartitionResult<'_> {
 }
 
 impl PartitionResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> PartitionResult<'static> {

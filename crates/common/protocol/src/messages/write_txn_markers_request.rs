@@ -86,7 +86,7 @@ impl Encode for WriteTxnMarkersRequest<'_> {
 }
 
 impl WriteTxnMarkersRequest<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WriteTxnMarkersRequest<'static> {
@@ -104,7 +104,7 @@ pub struct WritableTxnMarker<'a> {
     pub transaction_result: bool,
     pub topics: Vec<WritableTxnMarkerTopic<'a>>,
     pub coordinator_epoch: i32,
-    /// In versions 2 and newer.
+    /// Present in versions 2 and newer.
     pub transaction_version: i8,
     pub unknown_tags: UnknownTags,
 }
@@ -146,7 +146,7 @@ impl Encode for WritableTxnMarker<'_> {
 }
 
 impl WritableTxnMarker<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WritableTxnMarker<'static> {
@@ -194,7 +194,7 @@ impl Encode for WritableTxnMarkerTopic<'_> {
 }
 
 impl WritableTxnMarkerTopic<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WritableTxnMarkerTopic<'static> {

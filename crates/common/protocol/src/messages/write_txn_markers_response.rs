@@ -54,7 +54,7 @@ impl Response for WriteTxnMarkersResponse<'_> {
 }
 
 impl WriteTxnMarkersResponse<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WriteTxnMarkersResponse<'static> {
@@ -104,7 +104,7 @@ impl WritableTxnMarkerResult<'_> {
 }
 
 impl WritableTxnMarkerResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WritableTxnMarkerResult<'static> {
@@ -155,7 +155,7 @@ impl WritableTxnMarkerTopicResult<'_> {
 }
 
 impl WritableTxnMarkerTopicResult<'_> {
-    /// The same with strings and bytes of its own.
+    /// Converts this value into one that owns its strings and bytes.
     #[must_use]
     #[inline]
     pub fn into_owned(self) -> WritableTxnMarkerTopicResult<'static> {

@@ -5,7 +5,10 @@ type Field = (u32, Vec<u8>);
 
 /// The unknown tagged fields of one structure, kept so that a message round-trips unchanged. Takes one word when empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::box_collection, reason = "one word in every structure instead of three; fields here are rare")]
+#[expect(
+    clippy::box_collection,
+    reason = "boxing takes one word per structure instead of three, and unknown tags are rare"
+)]
 pub struct UnknownTags(Option<Box<Vec<Field>>>);
 
 impl UnknownTags {

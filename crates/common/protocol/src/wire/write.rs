@@ -217,7 +217,7 @@ pub struct LengthSink(usize);
 impl LengthSink {
     /// Returns the number of bytes counted, including spliced ones.
     #[must_use]
-    #[expect(clippy::len_without_is_empty, reason = "a count, not a container")]
+    #[expect(clippy::len_without_is_empty, reason = "this is a byte count, not a container")]
     pub fn len(self) -> usize {
         self.0
     }

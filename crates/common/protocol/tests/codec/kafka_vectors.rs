@@ -21,7 +21,7 @@ const VALUES: &str = include_str!("../../vectors/values.txt");
 /// The bytes that Kafka writes for one message, identical across a range of versions.
 pub(super) struct Vector {
     pub(super) message: &'static str,
-    /// `default`, `padded_request`, `nulls` or `older`.
+    /// `default`, `filled`, `nulls` or `older`.
     pub(super) kind: &'static str,
     pub(super) versions: RangeInclusive<i16>,
     /// The encoded message. Empty if these versions cannot represent it.
@@ -33,8 +33,8 @@ pub(super) struct Vector {
 }
 
 fn range(text: &str) -> RangeInclusive<i16> {
-    let (low, high) = text.split_once('-').expect("two versions");
-    let version = |text: &str| text.parse().expect("a version is a number");
+    let (low, high) = text.split_once('-').expect("the range should have the form LOW-HIGH");
+    let version = |text: &str| text.parse().expect("the version should be a number");
     version(low)..=version(high)
 }
 
@@ -59,16 +59,19 @@ pub(super) fn vectors() -> (Vec<Vector>, BTreeMap<&'static str, RangeInclusive<i
                 versions: range(from_to),
                 bytes: unhex(bytes),
                 rejected_by_kafka: bytes == "refused",
-                values: u64::from_str_radix(values, 16).expect("a hash is hex"),
+                values: u64::from_str_radix(values, 16).expect("the hash should be hexadecimal"),
             }),
-            _ => panic!("{message}: no vector: {line}"),
+            _ => panic!("{message}: invalid vector line: {line}"),
         }
     }
     (vectors, versions)
 }
 
 pub(super) fn codec(name: &str) -> &'static Codec {
-    CODECS.iter().find(|codec| codec.name == name).unwrap_or_else(|| panic!("Kafka has a message {name}, we do not"))
+    CODECS
+        .iter()
+        .find(|codec| codec.name == name)
+        .unwrap_or_else(|| panic!("Kafka's message {name} is missing from this codec"))
 }
 
 /// Thalweg has the same messages and versions as Kafka, and every version of every message has vectors.
@@ -80,7 +83,11 @@ fn every_message_and_version_has_vectors() {
     let mut covered = BTreeSet::new();
     for vector in &vectors {
         for version in vector.versions.clone() {
-            assert!(covered.insert((vector.message, version, vector.kind)), "{} v{version} twice", vector.message);
+            assert!(
+                covered.insert((vector.message, version, vector.kind)),
+                "duplicate vector for {} v{version}",
+                vector.message
+            );
         }
     }
     for codec in CODECS {
@@ -129,7 +136,11 @@ fn kafka_vectors_round_trip() {
 fn decoded_field_values_match_kafka() {
     check_each_vector(|vector, version, codec| {
         let values = canonicalize(&(codec.describe)(&vector.bytes, version).map_err(|error| error.to_string())?);
-        if fnv1a(&values) == vector.values { Ok(()) } else { Err(format!("Kafka reads other values than {values}")) }
+        if fnv1a(&values) == vector.values {
+            Ok(())
+        } else {
+            Err(format!("Kafka decodes different values than ours: {values}"))
+        }
     });
 }
 
@@ -162,8 +173,8 @@ fn older_versions_drop_or_reject_fields_like_kafka() {
             rejected += usize::from(vector.rejected_by_kafka);
         }
     }
-    assert!(mismatches.is_empty(), "{} differ:\n{}", mismatches.len(), mismatches.join("\n"));
-    assert!(rejected > 100, "only {rejected} are refused");
+    assert!(mismatches.is_empty(), "{} mismatches:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(rejected > 100, "only {rejected} vectors were rejected");
 }
 
 /// Compares the newest version of each message with Kafka's full values rather than a hash, so that a difference is
@@ -174,7 +185,7 @@ fn newest_version_values_match_kafka() {
     let mut seen = BTreeSet::new();
     for line in VALUES.lines() {
         let [name, version, expected] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
-            panic!("no values: {line}")
+            panic!("invalid values line: {line}")
         };
         let version: i16 = version.parse().unwrap();
         let fits =

@@ -26,8 +26,8 @@ enum CodecDeviation {
 /// All known differences, verified by [`known_deviations_still_exist`].
 const KNOWN_DEVIATIONS: &[(&str, i16, CodecDeviation)] = &[
     ("InitProducerIdRequest", 6, CodecDeviation::RequestLacksVersion), // KIP-939: prepared transactions
-    ("OffsetCommitRequest", 10, CodecDeviation::RequestLacksVersion),  // topic ids instead of names
-    ("OffsetFetchRequest", 10, CodecDeviation::RequestLacksVersion),   // topic ids instead of names
+    ("OffsetCommitRequest", 10, CodecDeviation::RequestLacksVersion),  // topic IDs instead of names
+    ("OffsetFetchRequest", 10, CodecDeviation::RequestLacksVersion),   // topic IDs instead of names
     ("DescribeTopicPartitionsRequest", 0, CodecDeviation::PresenceByte),
     ("DescribeTopicPartitionsResponse", 0, CodecDeviation::PresenceByte),
     ("ConsumerGroupHeartbeatResponse", 0, CodecDeviation::PresenceByte),
@@ -75,8 +75,8 @@ fn check_shared_vectors(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, b
             }
         }
     }
-    assert!(mismatches.is_empty(), "{} differ:\n{}", mismatches.len(), mismatches.join("\n"));
-    assert!(seen.len() > 500, "only {} messages and versions are shared", seen.len());
+    assert!(mismatches.is_empty(), "{} mismatches:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(seen.len() > 500, "only {} message versions are supported by both codecs", seen.len());
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn other_codec_output_round_trips() {
         let written = other_codec_round_trip(api, &vector.bytes, version)?;
         match (codec.round_trip)(&written, version) {
             Ok(ours) if ours == written => Ok(()),
-            ours => Err(format!("they write {written:02x?}, we {ours:02x?}")),
+            ours => Err(format!("the other codec writes {written:02x?}, ours writes {ours:02x?}")),
         }
     });
 }
@@ -120,20 +120,21 @@ fn both_codecs_encode_mutated_vectors_identically() {
             let written =
                 other_codec_round_trip(api, &bytes, version).map_err(|reason| format!("{reason}: {bytes:02x?}"))?;
             if ours != written {
-                return Err(format!("{bytes:02x?}: they write {written:02x?}, we {ours:02x?}"));
+                return Err(format!("{bytes:02x?}: the other codec writes {written:02x?}, ours writes {ours:02x?}"));
             }
             compared += 1;
         }
         Ok(())
     });
-    assert!(compared > 10_000, "only {compared} mutations were messages");
+    assert!(compared > 10_000, "only {compared} mutations were valid messages");
 }
 
 #[test]
 fn known_deviations_still_exist() {
     for &(message, version, differs) in KNOWN_DEVIATIONS {
         let codec = codec(message);
-        let api = shared_api(message, version).unwrap_or_else(|| panic!("{message} v{version} is not shared"));
+        let api = shared_api(message, version)
+            .unwrap_or_else(|| panic!("{message} v{version} is not supported by both codecs"));
         let vectors = vectors().0;
         let mut filled = vectors
             .iter()
@@ -154,7 +155,7 @@ fn known_deviations_still_exist() {
                     .any(|bytes| other_codec_round_trip(api, &bytes, version).ok().as_ref() != Some(&one.bytes))
             }),
         };
-        assert!(!is_fixed, "{message} v{version} {differs:?} does not differ any more");
+        assert!(!is_fixed, "{message} v{version}: the deviation {differs:?} no longer exists");
     }
 }
 
@@ -162,7 +163,8 @@ fn known_deviations_still_exist() {
 fn both_codecs_agree_on_header_versions() {
     let mut compared = 0;
     for theirs in (0..1_000).filter_map(|code| TheirKey::try_from(code).ok()) {
-        let ours = ApiKey::from_code(theirs as i16).unwrap_or_else(|| panic!("we lack {theirs:?}"));
+        let ours =
+            ApiKey::from_code(theirs as i16).unwrap_or_else(|| panic!("API {theirs:?} is missing from this codec"));
         let versions = theirs.valid_versions();
         for version in versions.min..=versions.max {
             assert_eq!(
@@ -178,5 +180,5 @@ fn both_codecs_agree_on_header_versions() {
             compared += 1;
         }
     }
-    assert!(compared > 250, "only {compared} versions are shared");
+    assert!(compared > 250, "only {compared} versions are supported by both codecs");
 }

@@ -6,7 +6,7 @@
 pub(super) fn canonicalize(debug: &str) -> String {
     let mut parser = Parser { rest: debug, out: String::new() };
     parser.value();
-    assert_eq!(parser.rest, "", "all of it is one value: {debug}");
+    assert_eq!(parser.rest, "", "unexpected text after the value: {debug}");
     parser.out
 }
 
@@ -31,7 +31,7 @@ impl<'a> Parser<'a> {
     }
 
     fn expect(&mut self, token: &str) {
-        assert!(self.eat(token), "`{token}` is expected before `{:.60}`", self.rest);
+        assert!(self.eat(token), "expected `{token}` before `{:.60}`", self.rest);
     }
 
     /// Consumes the input up to the first character for which `ends` returns `true`.
@@ -47,7 +47,7 @@ impl<'a> Parser<'a> {
             Some('"') => {
                 self.expect("\"");
                 let text = self.take_until(|c| c == '"');
-                assert!(!text.contains('\\'), "the vectors hold no text that Debug escapes: {text}");
+                assert!(!text.contains('\\'), "vectors should not contain text that Debug escapes: {text}");
                 self.out.extend(["\"", text, "\""]);
                 self.expect("\"");
             }
@@ -83,7 +83,7 @@ impl<'a> Parser<'a> {
                     self.out.push_str(id);
                 }
                 "Some" | "Bytes" => self.value(),
-                other => panic!("no vector holds a `{other}`"),
+                other => panic!("unexpected variant `{other}` in a vector"),
             }
             self.expect(")");
         } else {

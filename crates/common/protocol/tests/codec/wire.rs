@@ -147,7 +147,7 @@ fn unknown_tags_are_written_in_tag_order() {
             ..PartitionChangeRecord::default()
         };
         let mut writer = Writer::default();
-        record.encode(&mut writer, version).expect("every field is of the version");
+        record.encode(&mut writer, version).expect("every field should be valid in this version");
         let bytes = writer.buf;
         let again = PartitionChangeRecord::decode(&mut Reader::new(&bytes), version);
         assert_eq!(again, Ok(record), "tag {tag} in version {version}");

@@ -114,7 +114,10 @@ impl<'a> Iterator for RecordIter<'a> {
                 return None;
             }
             self.rest = FieldCursor(&[]);
-            return Some(Err(BatchError::Record { index: self.index, reason: "bytes after the last record" }));
+            return Some(Err(BatchError::Record {
+                index: self.index,
+                reason: "unexpected bytes after the last record",
+            }));
         }
         let record = self.read().map_err(|reason| BatchError::Record { index: self.index, reason });
         self.index = if record.is_ok() { self.index + 1 } else { i32::MAX };
@@ -152,7 +155,10 @@ pub(crate) fn visit_records(
         }
     }
     if stream.fill_at_least(1)? {
-        return Err(BatchError::Record { index: header.record_count, reason: "bytes after the last record" });
+        return Err(BatchError::Record {
+            index: header.record_count,
+            reason: "unexpected bytes after the last record",
+        });
     }
     Ok(())
 }
@@ -287,7 +293,7 @@ impl Stream<'_, '_> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FieldCursor<'a>(pub(crate) &'a [u8]);
 
-const BAD_VARINT: &str = "a variable-length integer is cut off or too long";
+const BAD_VARINT: &str = "a variable-length integer is truncated or too long";
 
 impl<'a> FieldCursor<'a> {
     #[inline(always)]
@@ -333,7 +339,7 @@ impl<'a> FieldCursor<'a> {
                 self.header()?;
             }
         }
-        if self.0.is_empty() { Ok(()) } else { Err("bytes after the last header") }
+        if self.0.is_empty() { Ok(()) } else { Err("unexpected bytes after the last header") }
     }
 
     fn header(&mut self) -> Result<(&'a [u8], Option<&'a [u8]>), &'static str> {

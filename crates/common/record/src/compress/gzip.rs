@@ -153,7 +153,7 @@ impl Writer<'_> {
         loop {
             out.reserve(CHUNK.min(input.len() / 2 + 64));
             let before = self.deflate.total_in();
-            let status = self.deflate.compress_vec(input, out, flush).expect("deflate takes any input");
+            let status = self.deflate.compress_vec(input, out, flush).expect("deflate should accept any input");
             input = &input[(self.deflate.total_in() - before) as usize..];
             let full = out.len() == out.capacity();
             let done = match flush {

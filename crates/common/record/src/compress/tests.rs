@@ -39,8 +39,8 @@ fn compression_levels_take_effect() {
     assert!(size(Codec::Gzip, 9) < size(Codec::Gzip, 1));
     assert!(size(Codec::Zstd, 19) < size(Codec::Zstd, 1) && size(Codec::Zstd, 1) < size(Codec::Zstd, -7));
     assert!(size(Codec::Lz4, 12) < size(Codec::Lz4, 1));
-    assert!(size(Codec::Lz4, 3) < size(Codec::Lz4, 9), "9 is the fast compressor, as in Kafka");
-    assert_eq!(size(Codec::Gzip, -1), size(Codec::Gzip, 6), "-1 is gzip's default");
+    assert!(size(Codec::Lz4, 3) < size(Codec::Lz4, 9), "level 9 should select the fast compressor, as in Kafka");
+    assert_eq!(size(Codec::Gzip, -1), size(Codec::Gzip, 6), "level -1 should select gzip's default");
     // Out-of-range levels are clamped.
     assert_eq!(size(Codec::Gzip, 99), size(Codec::Gzip, 9));
     assert_eq!(size(Codec::Lz4, 99), size(Codec::Lz4, 17));
@@ -92,12 +92,15 @@ fn concatenated_streams_decompress_as_one() {
         decompress(codec, &packed, 100, &mut out).unwrap();
         assert_eq!(out, b"first,second", "{codec:?}");
         packed.push(7);
-        assert!(decompress(codec, &packed, 100, &mut out).is_err(), "{codec:?}: bytes behind the last");
+        assert!(decompress(codec, &packed, 100, &mut out).is_err(), "{codec:?}: trailing bytes should be rejected");
     }
     let mut packed = Vec::new();
     compress(Compression::new(Codec::Lz4), b"first,", &mut packed);
     packed.extend_from_within(..);
-    assert!(decompress(Codec::Lz4, &packed, 100, &mut Vec::new()).is_err(), "Kafka reads one lz4 frame");
+    assert!(
+        decompress(Codec::Lz4, &packed, 100, &mut Vec::new()).is_err(),
+        "concatenated LZ4 frames should be rejected, as in Kafka"
+    );
 }
 
 #[test]
@@ -112,7 +115,10 @@ fn gzip_headers_with_every_field_are_read() {
     assert_eq!(out, b"hello");
     let last = packed.len() - 1;
     packed[last] ^= 1;
-    assert!(decompress(Codec::Gzip, &packed, 100, &mut out).is_err(), "the size at the end is checked");
+    assert!(
+        decompress(Codec::Gzip, &packed, 100, &mut out).is_err(),
+        "a wrong size in the gzip trailer should be rejected"
+    );
 }
 
 /// Builds a frame with one uncompressed block and the given flags and extra descriptor bytes.

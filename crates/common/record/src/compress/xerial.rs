@@ -43,7 +43,7 @@ impl<'a> Writer<'a> {
 }
 
 fn put_block(encoder: &mut Encoder, block: &[u8], packed: &mut [u8], out: &mut Vec<u8>) {
-    let len = encoder.compress(block, packed).expect("the buffer has room for any block");
+    let len = encoder.compress(block, packed).expect("the buffer should be large enough for any block");
     out.extend_from_slice(&(len as u32).to_be_bytes());
     out.extend_from_slice(&packed[..len]);
 }

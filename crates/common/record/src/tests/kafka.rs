@@ -203,7 +203,11 @@ fn control_batches_match_kafka_byte_for_byte() {
         ("abort", ControlRecord::Abort(EndTxnMarker { coordinator_epoch: -1 })),
     ] {
         let built = control::end_txn_batch(ProducerId(77), ProducerEpoch(3), NOW, &record);
-        assert_eq!(built[16..], vectors[name][16..], "{name}: all but offset and epoch, which the log stamps");
+        assert_eq!(
+            built[16..],
+            vectors[name][16..],
+            "{name}: the bytes should match except for the offset and epoch, which the log assigns"
+        );
         assert_eq!(decode_control_batch(&vectors[name]), [record], "{name}");
     }
     let change = leader_change(1, DIRECTORY, Uuid(1));

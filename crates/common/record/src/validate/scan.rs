@@ -41,7 +41,7 @@ impl From<&'static str> for RecordScanError {
 }
 
 const DELTA: &str = "its offset delta is not consecutive";
-const TRAILING_BYTES: &str = "bytes after the last record";
+const TRAILING_BYTES: &str = "unexpected bytes after the last record";
 const NEGATIVE_LENGTH: &str = "a negative length";
 
 /// Scans `count` records that must fill `payload` exactly. An error includes the index of the invalid record.
@@ -229,7 +229,7 @@ impl Stream<'_, '_> {
             self.skip_bytes()?;
         }
         if self.record_bytes_left != 0 {
-            return Err("bytes after the last header".into());
+            return Err("unexpected bytes after the last header".into());
         }
         each(ScannedRecord { index, timestamp_delta, has_key });
         Ok(())
@@ -238,7 +238,7 @@ impl Stream<'_, '_> {
     fn int(&mut self) -> Result<i32, RecordScanError> {
         self.fill_for_varint()?;
         let found = get_i32(&self.window[self.window_start..self.window_end]);
-        let (value, len) = found.ok_or("a variable-length integer is cut off or too long")?;
+        let (value, len) = found.ok_or("a variable-length integer is truncated or too long")?;
         self.count_consumed(len)?;
         Ok(value)
     }
@@ -246,7 +246,7 @@ impl Stream<'_, '_> {
     fn varlong(&mut self) -> Result<i64, RecordScanError> {
         self.fill_for_varint()?;
         let found = get_i64(&self.window[self.window_start..self.window_end]);
-        let (value, len) = found.ok_or("a variable-length integer is cut off or too long")?;
+        let (value, len) = found.ok_or("a variable-length integer is truncated or too long")?;
         self.count_consumed(len)?;
         Ok(value)
     }

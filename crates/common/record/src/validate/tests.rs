@@ -62,7 +62,7 @@ fn valid_batch_keeps_its_bytes() {
         let (view, _) = BatchView::parse(&stored).unwrap();
         view.verify_crc().unwrap();
         assert_eq!((view.header.base_offset, view.header.leader_epoch), (Offset(7), LeaderEpoch(2)));
-        assert_eq!(stored[17..], bytes[17..], "{codec:?}: only offset and epoch differ");
+        assert_eq!(stored[17..], bytes[17..], "{codec:?}: only the offset and epoch should differ");
     }
 }
 
@@ -178,8 +178,8 @@ fn s17_s23_malformed_records_are_rejected() {
         let second = |record: Vec<u8>| [good(0), record].concat();
         let cases = [
             ("the same delta twice", second(good(0))),
-            ("a gap", second(good(2))),
-            ("a later start", [good(1), good(2)].concat()),
+            ("a gap in the offset deltas", second(good(2))),
+            ("a first offset delta above 0", [good(1), good(2)].concat()),
             ("backwards", [good(1), good(0)].concat()),
             ("a negative delta", second(good(-1))),
             ("bytes after the last record", [second(good(1)), vec![0]].concat()),
@@ -190,11 +190,11 @@ fn s17_s23_malformed_records_are_rejected() {
             ("a key of length -2", second(raw_record(1, -2, &value, len, &[0]))),
             ("a value of length -2", second(raw_record(1, -1, &value, -2, &[0]))),
             ("a value longer than the record", second(raw_record(1, -1, &value, len + 9, &[0]))),
-            ("no count of headers", second(raw_record(1, -1, &value, len, &[]))),
+            ("a missing header count", second(raw_record(1, -1, &value, len, &[]))),
             ("-1 headers", second(raw_record(1, -1, &value, len, &[1]))),
             ("2^31-1 headers", second(raw_record(1, -1, &value, len, &[0xfe, 0xff, 0xff, 0xff, 0x0f]))),
-            ("a header too few", second(raw_record(1, -1, &value, len, &[4, 0, 0]))),
-            ("a header without key", second(raw_record(1, -1, &value, len, &[2, 1, 0, 0]))),
+            ("fewer headers than declared", second(raw_record(1, -1, &value, len, &[4, 0, 0]))),
+            ("a header without a key", second(raw_record(1, -1, &value, len, &[2, 1, 0, 0]))),
             ("a header's value past the end", second(raw_record(1, -1, &value, len, &[2, 0, 8]))),
             ("a length past the end", second(good(1))[..2 * size].to_vec()),
         ];
@@ -235,7 +235,10 @@ fn s21_no_timestamp_is_accepted_and_lower_ones_are_not_the_max() {
     let bytes = none(-5);
     assert_eq!(validate(&bytes, &policy(), &mut scratch).unwrap().header().max_timestamp, Timestamp::NONE);
     let append_time = ProducePolicy { timestamp_type: TimestampType::LogAppendTime, ..strict };
-    assert!(validate(&bytes, &append_time, &mut scratch).is_ok(), "LogAppendTime bounds nothing");
+    assert!(
+        validate(&bytes, &append_time, &mut scratch).is_ok(),
+        "timestamp bounds should not apply with LogAppendTime"
+    );
 }
 
 #[test]
@@ -282,7 +285,11 @@ fn s16_decompression_bomb_is_scanned_in_constant_memory() {
         // A timestamp lookup also uses constant memory, which it could not if it buffered entire records.
         let (view, _) = BatchView::parse(&bytes).unwrap();
         assert_eq!(view.offset_of_max_timestamp(&mut scratch, i32::MAX as usize), Ok(Some(Offset(0))));
-        assert!(scratch.retained_bytes() < 3 << 20, "{codec:?} keeps {} after a look-up", scratch.retained_bytes());
+        assert!(
+            scratch.retained_bytes() < 3 << 20,
+            "{codec:?} retains {} bytes after a lookup",
+            scratch.retained_bytes()
+        );
         let unpacked = ProducePolicy { compression: Some(Compression::NONE), ..policy() };
         assert_eq!(
             rejection_code(&bytes, &unpacked),
@@ -302,7 +309,11 @@ fn recompression_stops_at_the_size_limit() {
     for &codec in &Codec::ALL[1..] {
         let tight =
             ProducePolicy { batch_bytes_max: bytes.len(), compression: Some(Compression::new(codec)), ..policy() };
-        assert_eq!(rejection_code(&bytes, &tight), ErrorCode::MessageTooLarge, "{codec:?}: noise grows");
+        assert_eq!(
+            rejection_code(&bytes, &tight),
+            ErrorCode::MessageTooLarge,
+            "{codec:?}: incompressible data should grow beyond the limit"
+        );
     }
 }
 

@@ -157,7 +157,7 @@ impl Chunk {
         if !self.topics.contains_key(topic) {
             self.topics.insert(Arc::clone(topic), TopicSamples::default());
         }
-        let cells = self.topics.get_mut(topic).expect("it was just made");
+        let cells = self.topics.get_mut(topic).expect("the topic was just inserted");
         let waiting = measure.time_lag_ms.map(|ms| ms / TIME_LAG_UNIT_MS);
         for (levels, number) in [(&mut cells.records, measure.records), (&mut cells.time_lags, waiting)] {
             if levels.len() < (row + 1) * length {

@@ -41,7 +41,8 @@ impl Topic {
     }
 
     fn chunks(&self, group: &str) -> Vec<Chunk> {
-        let read = self.0.iter().map(|(key, value)| Chunk::read(key, value.as_deref()).expect("a chunk"));
+        let read =
+            self.0.iter().map(|(key, value)| Chunk::read(key, value.as_deref()).expect("the chunk should decode"));
         read.filter(|(chunk_group, _)| *chunk_group == group).filter_map(|(_, chunk)| chunk).collect()
     }
 
@@ -101,7 +102,7 @@ fn log_retains_at_most_one_month() {
     }
     assert_eq!(sizes.into_iter().max(), Some(7 + 25 + 32));
     log.write(tombstones("g"));
-    assert!(log.0.values().all(Option::is_none), "nothing is left of a group that is gone");
+    assert!(log.0.values().all(Option::is_none), "all records of a deleted group should be tombstoned");
 }
 
 #[test]
@@ -125,7 +126,7 @@ fn new_coordinator_resumes_history() {
     let found = build_series(&chunks, at(71), 2 * HOUR_IN_MS, None);
     assert_eq!((found.len(), found[0].samples.len()), (1, 72));
     let missing: Vec<usize> = (0..72).filter(|at| found[0].samples[*at] == LagMeasurement::default()).collect();
-    assert_eq!(missing, [34, 35], "while nobody looked");
+    assert_eq!(missing, [34, 35], "only the minutes without a coordinator should be missing");
     // Without resuming, the second coordinator's chunks would have overwritten the first one's.
     let retained = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == ChunkKind::TopicMinutes);
     assert_eq!(retained.map(|chunk| chunk.topic_minutes().count()).sum::<usize>(), 58 + 10);
@@ -139,7 +140,7 @@ fn invalid_chunk_records_are_skipped() {
         history.open()[2].clone()
     };
     let Record { key, value } = chunk.record("a/b");
-    let value = value.expect("a value");
+    let value = value.expect("the record should have a value");
     assert_eq!(Chunk::read(&key, Some(&value)), Some(("a/b", Some(chunk))));
     assert_eq!(Chunk::read(&key, None), Some(("a/b", None)));
     assert_eq!(Chunk::read(b"other/1/g", None), None);
@@ -179,5 +180,5 @@ fn sample_takes_at_most_two_bytes() {
     let bytes = log.bytes();
     assert!(bytes <= 2 * samples, "{bytes} bytes for {samples} samples");
     // A thousand such groups.
-    assert!(1_000 * bytes <= 200_000_000, "{bytes} bytes a group");
+    assert!(1_000 * bytes <= 200_000_000, "{bytes} bytes per group");
 }

@@ -9,7 +9,7 @@ fn batch(base: i64, producer: i64, records: usize) -> Vec<u8> {
     let (producer_id, transactional) = (ProducerId(producer), producer >= 0);
     let mut builder = BatchBuilder::new(BatchOptions { producer_id, transactional, ..BatchOptions::default() });
     for at in 0..records {
-        let timestamp = Timestamp(base + 10 * i64::try_from(at).expect("a few"));
+        let timestamp = Timestamp(base + 10 * i64::try_from(at).expect("the record index should fit in an i64"));
         builder.append(&NewRecord { timestamp, value: Some(b"x"), ..NewRecord::default() });
     }
     with_base_offset(base, builder.build())
@@ -47,7 +47,7 @@ fn markers_and_aborted_records_are_not_counted() {
     assert_eq!(
         count_readable(&log, &[(7, 4)], 4, 38).oldest_timestamp,
         Some(Timestamp(34)),
-        "the aborted ones are not waited for"
+        "aborted records should not count toward time lag"
     );
 }
 
@@ -56,7 +56,11 @@ fn unscanned_range_is_counted_by_offsets() {
     let log = [batch(0, -1, 4), batch(4, -1, 4)].concat();
     let expected = ReadableRecords { records: 8, is_upper_bound: false, oldest_timestamp: Some(Timestamp(0)) };
     assert_eq!(count_readable(&log, &[], 0, 8), expected);
-    assert_eq!(count_readable(&log[..log.len() - 1], &[], 0, 8), expected, "a header is enough");
+    assert_eq!(
+        count_readable(&log[..log.len() - 1], &[], 0, 8),
+        expected,
+        "the batch header should be enough to count records"
+    );
     assert_eq!(count_readable(&[], &[], 0, 8), ReadableRecords { oldest_timestamp: None, ..expected });
     let with_marker = [batch(0, 7, 4), abort(4, 7)].concat();
     assert_eq!(
@@ -70,7 +74,11 @@ fn position_inside_batch_uses_next_record_timestamp() {
     let log = batch(100, -1, 5);
     let expected = ReadableRecords { records: 2, is_upper_bound: false, oldest_timestamp: Some(Timestamp(130)) };
     assert_eq!(count_readable(&log, &[], 103, 105), expected);
-    assert_eq!(count_readable(&log[..61], &[], 103, 105), expected, "by its header it is the same here");
+    assert_eq!(
+        count_readable(&log[..61], &[], 103, 105),
+        expected,
+        "the estimate from the header should give the same result"
+    );
 }
 
 /// Compaction left two of 1,002 records with the same key, as the batch header shows.
@@ -93,5 +101,5 @@ fn truncated_batch_is_counted_and_skipped_in_full() {
     assert_eq!((walk.next(), walk.is_done()), (50, false));
     assert_eq!(walk.scan_batches(&second), second.len());
     assert_eq!((walk.is_done(), walk.finish(true).records), (true, 55));
-    assert_eq!(BatchScan::new(0, 55).scan_batches(&first[..60]), 0, "not even a header");
+    assert_eq!(BatchScan::new(0, 55).scan_batches(&first[..60]), 0, "an incomplete header should cover no bytes");
 }

@@ -52,7 +52,7 @@ fn request_sum(shard: &mut Shard<Counter>, ticket: u64) {
 
 fn ready_responses(shard: &mut Shard<Counter>) -> Vec<(u64, u64)> {
     let releases = shard.take_ready_responses().into_iter();
-    releases.map(|release| (release.request_id.0, release.reply.expect("it does not refuse"))).collect()
+    releases.map(|release| (release.request_id.0, release.reply.expect("the request should succeed"))).collect()
 }
 
 fn open() -> Shard<Counter> {
@@ -65,10 +65,10 @@ fn open() -> Shard<Counter> {
 fn response_waits_until_its_records_are_committed() {
     let mut shard = open();
     add(&mut shard, 1, 7);
-    assert_eq!(ready_responses(&mut shard), [], "staged is not said");
-    assert_eq!(shard.take_batch().expect("one record is staged").records, [7]);
+    assert_eq!(ready_responses(&mut shard), [], "no response should be sent while the record is only staged");
+    assert_eq!(shard.take_batch().expect("one record should be staged").records, [7]);
     shard.on_appended(Offset(6));
-    assert_eq!(ready_responses(&mut shard), [], "appended is not said");
+    assert_eq!(ready_responses(&mut shard), [], "no response should be sent before the record is committed");
     shard.on_high_watermark(Offset(6));
     assert_eq!(ready_responses(&mut shard), [(1, 7)]);
 }
@@ -77,7 +77,7 @@ fn response_waits_until_its_records_are_committed() {
 fn read_only_response_waits_for_uncommitted_state() {
     let mut shard = open();
     request_sum(&mut shard, 1);
-    assert_eq!(ready_responses(&mut shard), [(1, 0)], "everything is committed");
+    assert_eq!(ready_responses(&mut shard), [(1, 0)], "the response should be immediate when everything is committed");
     add(&mut shard, 2, 7);
     request_sum(&mut shard, 3);
     assert!(shard.take_batch().is_some());
@@ -86,24 +86,24 @@ fn read_only_response_waits_for_uncommitted_state() {
     request_sum(&mut shard, 5);
     assert_eq!(ready_responses(&mut shard), []);
     shard.on_high_watermark(Offset(6));
-    assert_eq!(ready_responses(&mut shard), [(2, 7), (3, 7), (4, 7), (5, 7)], "in order");
+    assert_eq!(ready_responses(&mut shard), [(2, 7), (3, 7), (4, 7), (5, 7)], "responses should be released in order");
 }
 
 #[test]
 fn requests_during_in_flight_batch_share_the_next_batch() {
     let mut shard = open();
     add(&mut shard, 1, 1);
-    assert_eq!(shard.take_batch().expect("an idle shard waits for nothing").records, [1]);
+    assert_eq!(shard.take_batch().expect("an idle shard should return a batch immediately").records, [1]);
     add(&mut shard, 2, 2);
-    assert!(shard.take_batch().is_none(), "one batch is out, not reported yet");
+    assert!(shard.take_batch().is_none(), "no batch should be returned while one is being appended");
     shard.on_appended(Offset(6));
     add(&mut shard, 3, 3);
-    assert!(shard.take_batch().is_none(), "the first batch is not committed");
+    assert!(shard.take_batch().is_none(), "no batch should be returned until the first one is committed");
     shard.on_high_watermark(Offset(6));
     assert_eq!(shard.take_batch().expect("now").records, [2, 3]);
     shard.on_appended(Offset(8));
     shard.on_high_watermark(Offset(7));
-    assert_eq!(ready_responses(&mut shard), [(1, 1)], "half a batch is not committed");
+    assert_eq!(ready_responses(&mut shard), [(1, 1)], "a partly committed batch should not release its responses");
     shard.on_high_watermark(Offset(8));
     assert_eq!(ready_responses(&mut shard), [(2, 3), (3, 6)]);
 }
@@ -117,15 +117,15 @@ fn full_batch_does_not_wait_and_large_record_gets_own_batch() {
     for ticket in 2..5 {
         add(&mut shard, ticket, 300_000);
     }
-    assert_eq!(shard.take_batch().expect("more than a batch is staged").records, [300_000]);
+    assert_eq!(shard.take_batch().expect("a full batch should be available").records, [300_000]);
     shard.on_appended(Offset(7));
     add(&mut shard, 5, 10_000_000);
-    assert_eq!(shard.take_batch().expect("still more than one").records.len(), 1);
+    assert_eq!(shard.take_batch().expect("another full batch should be available").records.len(), 1);
     shard.on_appended(Offset(8));
     assert_eq!(shard.take_batch().expect("still").records.len(), 1);
     shard.on_appended(Offset(9));
     shard.on_high_watermark(Offset(9));
-    assert_eq!(shard.take_batch().expect("it is larger than a batch").records, [10_000_000]);
+    assert_eq!(shard.take_batch().expect("an oversized record should get its own batch").records, [10_000_000]);
 }
 
 /// Regression test: a crash between two batches split a decision. A member was removed, but the epoch bump that
@@ -136,12 +136,12 @@ fn operation_is_written_in_one_batch() {
     add(&mut shard, 1, 300_000);
     shard.run_operation(|_, effects| (0..3).for_each(|_| effects.append(200_000)));
     add(&mut shard, 2, 7);
-    assert_eq!(shard.take_batch().expect("more than a batch is staged").records, [300_000]);
+    assert_eq!(shard.take_batch().expect("a full batch should be available").records, [300_000]);
     shard.on_appended(Offset(6));
-    assert_eq!(shard.take_batch().expect("it is larger than a batch").records, [200_000; 3]);
+    assert_eq!(shard.take_batch().expect("an oversized record should get its own batch").records, [200_000; 3]);
     shard.on_appended(Offset(9));
     shard.on_high_watermark(Offset(9));
-    assert_eq!(shard.take_batch().expect("the rest").records, [7]);
+    assert_eq!(shard.take_batch().expect("the remaining records should form a batch").records, [7]);
 }
 
 #[test]
@@ -153,10 +153,10 @@ fn operation_with_atomic_parts_can_span_batches() {
             effects.end_atomic_part();
         }
     });
-    assert_eq!(shard.take_batch().expect("more than a batch is staged").records, [200_000, 200_001]);
+    assert_eq!(shard.take_batch().expect("a full batch should be available").records, [200_000, 200_001]);
     shard.on_appended(Offset(7));
     shard.on_high_watermark(Offset(7));
-    assert_eq!(shard.take_batch().expect("the rest").records, [200_002]);
+    assert_eq!(shard.take_batch().expect("the remaining records should form a batch").records, [200_002]);
 }
 
 /// The partition is queried for whether a transaction has ended, so transactional batches are appended immediately.
@@ -166,10 +166,10 @@ fn transactional_batches_are_separate_and_do_not_wait() {
     let transaction = (ProducerId(7), ProducerEpoch(0));
     let end = TransactionEnd { transaction, outcome: TransactionOutcome::Commit, coordinator_epoch: 3 };
     add(&mut shard, 1, 1);
-    assert_eq!(shard.take_batch().expect("an idle shard waits for nothing").kind, BatchKind::Plain);
+    assert_eq!(shard.take_batch().expect("an idle shard should return a batch immediately").kind, BatchKind::Plain);
     shard.on_appended(Offset(6));
     add(&mut shard, 2, 2);
-    assert!(shard.take_batch().is_none(), "the first batch is not committed");
+    assert!(shard.take_batch().is_none(), "no batch should be returned until the first one is committed");
     shard.run_operation(|_, effects| {
         effects.append_in_transaction(3, transaction);
         effects.append_in_transaction(4, transaction);
@@ -197,7 +197,7 @@ fn post_commit_action_waits_for_commit() {
     });
     assert!(shard.take_batch().is_some());
     shard.on_appended(Offset(6));
-    assert!(shard.take_actions().is_empty(), "appended is not committed");
+    assert!(shard.take_actions().is_empty(), "the action should wait for the commit");
     shard.on_high_watermark(Offset(6));
     assert_eq!(shard.take_actions(), ["tell"]);
 }
@@ -264,7 +264,11 @@ impl TestDriver for CounterDriver {
     fn on_restart(&mut self) {}
 
     fn check_same_state(&self, live: &Counter, folded: &Counter) -> Result<(), String> {
-        if live.sum == folded.sum { Ok(()) } else { Err(format!("{} is {} in the log", live.sum, folded.sum)) }
+        if live.sum == folded.sum {
+            Ok(())
+        } else {
+            Err(format!("the live sum is {}, but the log gives {}", live.sum, folded.sum))
+        }
     }
 }
 
@@ -277,7 +281,7 @@ fn correct_machine_passes_the_harness() {
 
 /// Negative control: the harness detects state changes that bypass the records.
 #[test]
-#[should_panic(expected = "the log tells another state")]
+#[should_panic(expected = "the replayed state differs from the live state")]
 fn state_change_without_record_is_detected() {
     for seed in 0..50 {
         run_random_steps(&mut CounterDriver { skips_record: true }, seed, 500);

@@ -43,7 +43,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
             topic_state.members_with_extra = topic_state.members_with_extra.saturating_sub(1);
             if share > 0 {
                 assigned.insert(*topic, (topic_state.next..).take(share).collect());
-                topic_state.next += i32::try_from(share).expect("a topic's partitions are counted in an i32");
+                topic_state.next += i32::try_from(share).expect("a partition count should fit in an i32");
             }
         }
         (id.to_owned(), assigned)

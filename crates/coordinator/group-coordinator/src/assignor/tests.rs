@@ -34,7 +34,7 @@ impl TestGroup {
             partition_counts: self.partition_counts.clone(),
             is_homogeneous: self.is_homogeneous(),
         };
-        kind.assign(&spec).expect("every topic is known")
+        kind.assign(&spec).expect("every topic should be known")
     }
 
     fn is_homogeneous(&self) -> bool {
@@ -54,7 +54,7 @@ impl TestGroup {
         for (id, topics) in assignment {
             for (topic, partitions) in topics {
                 assert!(self.members[id].topics.contains(topic), "{context}: {id} does not subscribe to {topic}");
-                assert!(!partitions.is_empty(), "{context}: an empty set is no assignment");
+                assert!(!partitions.is_empty(), "{context}: the assignment contains an empty partition set");
                 for partition in partitions {
                     assert!(
                         *partition < self.partition_counts[topic],
@@ -66,7 +66,7 @@ impl TestGroup {
         }
         let subscribed: BTreeSet<Uuid> = self.members.values().flat_map(|member| member.topics.clone()).collect();
         let expected: i32 = subscribed.iter().map(|topic| self.partition_counts[topic]).sum();
-        assert_eq!(i32::try_from(seen.len()), Ok(expected), "{context}: partitions are left over");
+        assert_eq!(i32::try_from(seen.len()), Ok(expected), "{context}: some partitions are unassigned");
     }
 
     /// Asserts that moving a partition to another subscriber of its topic cannot improve the balance.
@@ -74,8 +74,12 @@ impl TestGroup {
         for (from, topics) in assignment {
             for topic in topics.keys() {
                 let takers = self.members.iter().filter(|(_, member)| member.topics.contains(topic));
-                let least = takers.map(|(id, _)| size(assignment, id)).min().expect("the owner subscribes");
-                assert!(size(assignment, from) <= least + 1, "{context}: a partition of {topic} should leave {from}");
+                let least =
+                    takers.map(|(id, _)| size(assignment, id)).min().expect("the owner should subscribe to the topic");
+                assert!(
+                    size(assignment, from) <= least + 1,
+                    "{context}: a partition of {topic} should have moved away from {from}"
+                );
             }
         }
     }
@@ -118,12 +122,12 @@ fn change(rng: &mut SeededRng, world: &mut TestGroup, is_mixed: bool) {
     match rng.below(3) {
         0 if world.members.len() > 1 => {
             let at = usize::try_from(rng.below(world.members.len() as u64)).expect("few");
-            let leaving = world.members.keys().nth(at).cloned().expect("there are as many");
+            let leaving = world.members.keys().nth(at).cloned().expect("the index should be within the member count");
             world.members.remove(&leaving);
         }
         1 => {
-            let topic = world.partition_counts.keys().next().copied().expect("there is one");
-            *world.partition_counts.get_mut(&topic).expect("it is there") += 1;
+            let topic = world.partition_counts.keys().next().copied().expect("there should be a topic");
+            *world.partition_counts.get_mut(&topic).expect("the topic should exist") += 1;
         }
         _ => {
             let member = random_member(rng, &world.partition_counts, is_mixed);
@@ -151,10 +155,17 @@ fn uniform_is_balanced_complete_and_sticky() {
                     .iter()
                     .map(|(topic, old)| assignment[id].get(topic).map_or(0, |new| old.intersection(new).count()))
                     .sum();
-                assert!(retained >= had.min(*least), "{context}: {id} had {had}, keeps {retained}, may have {least}");
+                assert!(
+                    retained >= had.min(*least),
+                    "{context}: {id} had {had} partitions and kept {retained}, but may keep {least}"
+                );
             }
             world.apply_assignment(&assignment);
-            assert_eq!(world.assign(AssignorKind::Uniform), assignment, "{context}: a second look moves nothing");
+            assert_eq!(
+                world.assign(AssignorKind::Uniform),
+                assignment,
+                "{context}: assigning again should move nothing"
+            );
             change(&mut rng, &mut world, false);
         }
     }
@@ -171,7 +182,11 @@ fn heterogeneous_uniform_is_complete_and_locally_balanced() {
             world.check_complete(&assignment, &context);
             world.assert_locally_balanced(&assignment, &context);
             world.apply_assignment(&assignment);
-            assert_eq!(world.assign(AssignorKind::Uniform), assignment, "{context}: a second look moves nothing");
+            assert_eq!(
+                world.assign(AssignorKind::Uniform),
+                assignment,
+                "{context}: assigning again should move nothing"
+            );
             change(&mut rng, &mut world, true);
         }
     }
@@ -194,7 +209,11 @@ fn range_is_complete_and_copartitions_equal_topics() {
         }
         for partitions in assignment.values().flat_map(BTreeMap::values) {
             let (first, last) = (partitions.first().expect("some"), partitions.last().expect("some"));
-            assert_eq!(usize::try_from(last - first + 1), Ok(partitions.len()), "seed {seed}: no gaps");
+            assert_eq!(
+                usize::try_from(last - first + 1),
+                Ok(partitions.len()),
+                "seed {seed}: the range should be contiguous"
+            );
         }
     }
 }
@@ -250,7 +269,7 @@ fn five_hundred_members_share_many_partitions_evenly() {
                 member.assigned.iter().map(|(topic, old)| old.intersection(&after[id][topic]).count()).sum::<usize>()
             })
             .sum::<usize>();
-    assert_eq!(moved, 2, "only what the one that left had");
+    assert_eq!(moved, 2, "only the departed member's partitions should move");
 }
 
 /// An upgraded classic group can have such assignments, because its leader could assign anything.

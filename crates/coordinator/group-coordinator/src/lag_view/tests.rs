@@ -9,7 +9,7 @@ use types::{ErrorCode, Uuid};
 
 /// Returns the name, partition count and committed offsets of each of the group's topics.
 fn topics(world: &Harness) -> Vec<(String, usize, BTreeMap<i32, i64>)> {
-    let reading = world.shard.machine().lag_view("g").expect("the group is there");
+    let reading = world.shard.machine().lag_view("g").expect("the group should exist");
     let summarize = |topic: ConsumedTopic| (topic.name.to_string(), topic.partitions.len(), topic.committed);
     reading.topics.into_iter().map(summarize).collect()
 }
@@ -23,14 +23,14 @@ fn owners(world: &Harness) -> Vec<(String, i32)> {
 fn lag_covers_partitions_without_committed_offsets() {
     let mut world = Harness::with_image(Settings::default(), image(&[("t", 3), ("u", 1)]));
     assert!(world.shard.machine().lag_view("g").is_none());
-    let joined = world.consumer_heartbeat(&join_heartbeat("m")).expect("it joins");
+    let joined = world.consumer_heartbeat(&join_heartbeat("m")).expect("the member should join");
     assert_eq!(topics(&world), [("t".to_owned(), 3, BTreeMap::new())]);
     world
         .consumer_heartbeat(&crate::testing::TestHeartbeat {
             owned: Some(vec![(Uuid(1), vec![0, 1, 2])]),
             ..plain_heartbeat("m", joined.member_epoch)
         })
-        .expect("it goes on");
+        .expect("the heartbeat should succeed");
     assert_eq!(owners(&world), [0, 1, 2].map(|partition| ("t".to_owned(), partition)));
     assert_eq!(world.commit_offset("m", joined.member_epoch, 1, 7), ErrorCode::None);
     assert_eq!(topics(&world), [("t".to_owned(), 3, BTreeMap::from([(1, 7)]))]);
@@ -39,8 +39,8 @@ fn lag_covers_partitions_without_committed_offsets() {
 #[test]
 fn streams_group_lag_includes_repartition_topics() {
     let mut world = Harness::with_image(no_delay_settings(), image(&[("text", 2), ("by-word", 2), ("counts", 2)]));
-    let joined = world.streams(&streams::tests_support::join_heartbeat("m", "p")).expect("it joins");
-    world.streams(&has("m", joined.0.member_epoch, "0:0,1;1:0,1")).expect("it goes on");
+    let joined = world.streams(&streams::tests_support::join_heartbeat("m", "p")).expect("the member should join");
+    world.streams(&has("m", joined.0.member_epoch, "0:0,1;1:0,1")).expect("the heartbeat should succeed");
     let names: Vec<String> = topics(&world).into_iter().map(|(name, ..)| name).collect();
     assert_eq!(names, ["by-word", "text"]);
     let all = ["by-word", "text"].into_iter().flat_map(|topic| [0, 1].map(|task| (topic.to_owned(), task)));

@@ -11,13 +11,21 @@ fn repeated_group_is_described_only_once() {
     world.join_new(&join_request(""));
     let ids = ["g", "absent", "g", "absent", "g"];
     let ticket = world.send_request(6, |groups, cx, effects| groups.describe(cx, &ids, true, effects));
-    let Some(Ok(Reply::Describe(described))) = world.take_reply(ticket) else { panic!("it answers at once") };
+    let Some(Ok(Reply::Describe(described))) = world.take_reply(ticket) else {
+        panic!("expected an immediate DescribeGroups response")
+    };
     let group_ids: Vec<&str> = described.iter().map(|group| &*group.group_id).collect();
-    assert_eq!(group_ids, ["g", "absent", "absent"], "what is not there is told as often as in Kafka");
+    assert_eq!(
+        group_ids,
+        ["g", "absent", "absent"],
+        "a missing group should be reported once per occurrence, as in Kafka"
+    );
     let mut world = Harness::new(Settings::default());
-    world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     let ticket = world.send_request(1, |groups, cx, effects| groups.describe_consumer_groups(cx, &ids, true, effects));
-    let Some(Ok(Reply::ConsumerDescribe(described))) = world.take_reply(ticket) else { panic!("it answers at once") };
+    let Some(Ok(Reply::ConsumerDescribe(described))) = world.take_reply(ticket) else {
+        panic!("expected an immediate DescribeGroups response")
+    };
     let group_ids: Vec<&str> = described.iter().map(|group| &*group.group_id).collect();
     assert_eq!(group_ids, ["g", "absent", "absent"]);
 }

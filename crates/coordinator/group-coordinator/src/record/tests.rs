@@ -33,7 +33,7 @@ fn key_starts_with_type_and_value_with_version() {
     let plain = Record::Offset(key.clone(), Some(Default::default()));
     assert_eq!(plain.encode().0, [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 3]);
     let (_, value) = plain.encode();
-    assert_eq!(value.expect("no tombstone")[..2], [0, 4]);
+    assert_eq!(value.expect("the record should not be a tombstone")[..2], [0, 4]);
 }
 
 #[test]

@@ -7,12 +7,13 @@
 use coordinator_core::testing::{TestDriver, run_random_steps};
 use coordinator_core::{Effects, Now, PendingRequestId};
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
+use protocol::consumer_protocol;
 use protocol::messages as m;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use thalweg_group_coordinator::consumer::State;
-use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings, classic, consumer_protocol};
+use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings, classic};
 use types::{ApiError, NodeId, Offset, SeededRng, Uuid};
 
 type Partitions = BTreeSet<(Uuid, i32)>;
@@ -73,7 +74,7 @@ fn subscription_to_t() -> Vec<u8> {
         topics: vec!["t".into()],
         ..Default::default()
     };
-    consumer_protocol::subscription_bytes(&subscription, 3).expect("it fits")
+    consumer_protocol::subscription_bytes(&subscription, 3).expect("the subscription should encode")
 }
 
 fn topic(image: &mut MetadataImage, partitions: i32) {
@@ -178,7 +179,9 @@ impl ConsumerDriver {
                     };
                     m::sync_group_request::SyncGroupRequestAssignment {
                         member_id: Cow::Owned(id.clone()),
-                        assignment: consumer_protocol::assignment_bytes(&assignment, 3).expect("it fits").into(),
+                        assignment: consumer_protocol::assignment_bytes(&assignment, 3)
+                            .expect("the subscription should encode")
+                            .into(),
                         ..Default::default()
                     }
                 });
@@ -223,7 +226,8 @@ impl ConsumerDriver {
             },
             Reply::Sync(synced) => match synced.error_code {
                 0 => {
-                    let topics = consumer_protocol::assigned_partitions(&synced.assignment).expect("an assignment");
+                    let topics = consumer_protocol::assigned_partitions(&synced.assignment)
+                        .expect("the assignment should decode");
                     client.has = topics.into_iter().flat_map(|(_, entry)| entry).map(|one| (Uuid(1), one)).collect();
                     client.next = NextClassicRequest::Heartbeat;
                 }
@@ -293,7 +297,12 @@ impl ConsumerDriver {
         let mut owners: BTreeMap<(Uuid, i32), usize> = BTreeMap::new();
         for (at, client) in self.clients.iter().enumerate().filter(|(_, client)| is_member(&client.id)) {
             for partition in &client.has {
-                assert_eq!(owners.insert(*partition, at), None, "two members read {partition:?}: {:?}", self.clients);
+                assert_eq!(
+                    owners.insert(*partition, at),
+                    None,
+                    "two members consume {partition:?}: {:?}",
+                    self.clients
+                );
             }
         }
     }
@@ -422,7 +431,7 @@ impl TestDriver for ConsumerDriver {
 
     fn check_same_state(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
         if live.offsets() != folded.offsets() {
-            return Err(format!("offsets are {:?}, in the log {:?}", live.offsets(), folded.offsets()));
+            return Err(format!("live offsets are {:?}, but the log gives {:?}", live.offsets(), folded.offsets()));
         }
         match (live.group("g"), folded.group("g")) {
             (None, None) => Ok(()),
@@ -443,11 +452,11 @@ impl TestDriver for ConsumerDriver {
                 // During a rebalance, the log still holds the previous generation.
                 let is_settled = matches!(live.state(), classic::State::Stable | classic::State::Empty);
                 let is_same = !is_settled || summarize(live) == summarize(folded);
-                is_same
-                    .then_some(())
-                    .ok_or_else(|| format!("{:?}, in the log {:?}", summarize(live), summarize(folded)))
+                is_same.then_some(()).ok_or_else(|| {
+                    format!("the live group is {:?}, but the log gives {:?}", summarize(live), summarize(folded))
+                })
             }
-            (live, folded) => Err(format!("the group is {live:?}, in the log {folded:?}")),
+            (live, folded) => Err(format!("the live group is {live:?}, but the log gives {folded:?}")),
         }
     }
 }
@@ -467,5 +476,5 @@ fn mixed_protocol_groups_satisfy_machine_invariants() {
         run_random_steps(&mut consumers, seed, 800);
         migrations += consumers.migrations;
     }
-    assert!(migrations > 300, "{migrations} migrations under their members");
+    assert!(migrations > 300, "only {migrations} online migrations occurred");
 }

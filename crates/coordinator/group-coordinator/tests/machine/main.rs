@@ -148,7 +148,9 @@ impl TestDriver for Clients {
     }
 
     fn on_response(&mut self, ticket: PendingRequestId, reply: Result<Reply, ApiError>) {
-        let Some((client, id)) = self.client_by_request.remove(&ticket) else { panic!("{ticket:?} was never asked") };
+        let Some((client, id)) = self.client_by_request.remove(&ticket) else {
+            panic!("got a response to {ticket:?}, which was never sent")
+        };
         let one = &mut self.clients[client];
         match reply {
             Ok(Reply::Join(joined)) => match joined.error_code {
@@ -169,7 +171,7 @@ impl TestDriver for Clients {
                 // A static member that rejoined with a new ID has the assignment of its old ID.
                 let is_its =
                     synced.assignment.is_empty() || &*synced.assignment == id.as_bytes() || client == STATIC_CLIENT;
-                assert!(is_its, "a member got another one's assignment");
+                assert!(is_its, "a member got another member's assignment");
             }
             Ok(_) | Err(_) => {}
         }
@@ -185,7 +187,7 @@ impl TestDriver for Clients {
 
     fn check_same_state(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
         if live.offsets() != folded.offsets() {
-            return Err(format!("offsets are {:?}, in the log {:?}", live.offsets(), folded.offsets()));
+            return Err(format!("live offsets are {:?}, but the log gives {:?}", live.offsets(), folded.offsets()));
         }
         for id in live.ids() {
             let (Some(Group::Classic(live)), Some(Group::Classic(folded))) = (live.group(id), folded.group(id)) else {
@@ -204,7 +206,11 @@ impl TestDriver for Clients {
                 (group.state().name(), group.generation(), members)
             };
             if summarize(live) != summarize(folded) {
-                return Err(format!("{id} is {:?}, in the log {:?}", summarize(live), summarize(folded)));
+                return Err(format!(
+                    "live group {id} is {:?}, but the log gives {:?}",
+                    summarize(live),
+                    summarize(folded)
+                ));
             }
         }
         let extra = folded.ids().find(|id| live.group(id).is_none());

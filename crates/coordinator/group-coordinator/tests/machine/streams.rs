@@ -157,7 +157,7 @@ impl Threads {
             }
             for task in client.has.iter().flatten() {
                 let before = of_process.insert((process_of(at), task), at);
-                assert_eq!(before, None, "a process has {task:?} twice: {:?}", self.clients);
+                assert_eq!(before, None, "a process holds {task:?} twice: {:?}", self.clients);
             }
         }
     }
@@ -262,7 +262,7 @@ impl TestDriver for Threads {
         match (live.group("g"), folded.group("g")) {
             (None, None) => Ok(()),
             (Some(Group::Streams(live, _)), Some(Group::Streams(folded, _))) if live == folded => Ok(()),
-            (live, folded) => Err(format!("the group is {live:?}, in the log {folded:?}")),
+            (live, folded) => Err(format!("the live group is {live:?}, but the log gives {folded:?}")),
         }
     }
 }
@@ -275,5 +275,5 @@ fn streams_groups_satisfy_machine_invariants() {
         run_random_steps(&mut threads, seed, 800);
         settled += threads.stable_count;
     }
-    assert!(settled > 400, "{settled} times everybody had its tasks");
+    assert!(settled > 400, "the group was stable with all tasks assigned only {settled} times");
 }

@@ -66,7 +66,7 @@ mod tests {
         let changed = [batch(5, 22, 0, 2), batch(9, 9, 4, 2)];
         let all = [batch(3, 4, 0, 1), batch(5, 8, 0, 2), batch(9, 9, 4, 2), batch(10, 22, 0, 2), batch(23, 29, 2, 1)];
         assert_eq!(merge_batches(&known, &changed, 3), all);
-        assert_eq!(merge_batches(&changed, &known, 3), all, "the order does not matter");
+        assert_eq!(merge_batches(&changed, &known, 3), all, "the result should not depend on the order");
         assert_eq!(merge_batches(&known, &changed, 30), []);
     }
 

@@ -89,7 +89,7 @@ impl Record {
 
 fn encode_with_prefix(prefix: i16, body: &impl Encode) -> Vec<u8> {
     let mut writer = Writer { buf: prefix.to_be_bytes().to_vec(), ..Writer::default() };
-    body.encode(&mut writer, VERSION).expect("a record fits the version that it is written in");
+    body.encode(&mut writer, VERSION).expect("a record should encode in its version");
     writer.buf
 }
 

@@ -88,7 +88,7 @@ fn stale_leader_and_state_epochs_are_fenced() {
         run_and_apply(states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), epoch, effects))
     };
     let (_, records) = read(&mut states, 3);
-    assert_eq!(records.len(), 1, "the new leader is written down");
+    assert_eq!(records.len(), 1, "the new leader epoch should be persisted");
     assert_eq!(read(&mut states, 3).1, []);
     assert_eq!(read(&mut states, 2).0, Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(write(&mut states, state_write(0, 0, &[])).0, Err(ErrorCode::FencedLeaderEpoch));
@@ -127,7 +127,7 @@ fn rewrite_alone_restores_the_full_state() {
         let (reply, _) = write(&mut states, StateUpdate { state_epoch: 0, ..state_write(offset, 1, &one) });
         assert_eq!(reply, Ok(Reply::Done));
         if offset == 10 {
-            assert!(!states.snapshot_all(NOW, &mut Effects::default()), "too little was written");
+            assert!(!states.snapshot_all(NOW, &mut Effects::default()), "the log should be too short to prune");
         }
     }
     let mut effects = Effects::default();
@@ -137,7 +137,7 @@ fn rewrite_alone_restores_the_full_state() {
     let known = |states: &ShareStates| states.states.values().map(|one| (one.summary, one.batches.clone())).collect();
     let (before, after): (Vec<_>, Vec<_>) = (known(&states), known(&restored));
     assert_eq!(before, after);
-    assert!(!states.snapshot_all(NOW, &mut Effects::default()), "once is enough");
+    assert!(!states.snapshot_all(NOW, &mut Effects::default()), "a second snapshot should not be needed");
 }
 
 /// Partition leaders that randomly write, read and reset state.
@@ -192,7 +192,11 @@ impl TestDriver for Leaders {
     }
 
     fn check_same_state(&self, live: &ShareStates, folded: &ShareStates) -> Result<(), String> {
-        if live.states == folded.states { Ok(()) } else { Err(format!("{live:?}, in the log {folded:?}")) }
+        if live.states == folded.states {
+            Ok(())
+        } else {
+            Err(format!("the live state is {live:?}, but the log gives {folded:?}"))
+        }
     }
 }
 

@@ -138,7 +138,7 @@ mod tests {
     fn log(keys: &str) -> Vec<KeyedRecord> {
         let keys = keys.split(' ').enumerate().filter(|(_, key)| *key != ".");
         let keyed = |(at, key): (usize, &str)| KeyedRecord {
-            offset: i64::try_from(at).expect("a few"),
+            offset: i64::try_from(at).expect("the index should fit in an i64"),
             key: (key != "-").then(|| u64::from(key.as_bytes()[0])),
         };
         keys.map(keyed).collect()
@@ -163,8 +163,15 @@ mod tests {
 
     fn acknowledge(partition: &mut SharePartition, member: &str, offset: i64, ack: i8) {
         let ack = [Acknowledgement { first: offset, last: offset, ack_types: vec![ack] }];
-        let write = partition.acknowledge(Monotonic(0), &LIMITS, &member.into(), &ack).expect("it holds it");
-        partition.complete_write(Monotonic(0), &LIMITS, &write.expect("something changes"), true);
+        let write = partition
+            .acknowledge(Monotonic(0), &LIMITS, &member.into(), &ack)
+            .expect("the member should hold the record");
+        partition.complete_write(
+            Monotonic(0),
+            &LIMITS,
+            &write.expect("the acknowledgement should produce a write"),
+            true,
+        );
     }
 
     #[test]
@@ -177,7 +184,11 @@ mod tests {
         assert_eq!(acquire(&mut partition, "third", 9, &log), []);
         assert_eq!(acquire(&mut partition, "one", 1, &log), [(2, 2, 1)]);
         acknowledge(&mut partition, "one", 0, 1);
-        assert_eq!(acquire(&mut partition, "third", 9, &log), [], "one still holds an a");
+        assert_eq!(
+            acquire(&mut partition, "third", 9, &log),
+            [],
+            "nothing should be acquired while member `one` still holds key `a`"
+        );
         // The released record is redelivered before later records with its key.
         acknowledge(&mut partition, "one", 2, 2);
         assert_eq!(acquire(&mut partition, "third", 1, &log), [(2, 2, 2)]);

@@ -18,7 +18,7 @@ struct SharePartitionFixture {
 
 fn range(text: &str) -> (i64, i64) {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    (first.parse().expect("an offset"), last.parse().expect("an offset"))
+    (first.parse().expect("the offset should parse"), last.parse().expect("the offset should parse"))
 }
 
 fn format_range(first: i64, last: i64) -> String {
@@ -28,7 +28,7 @@ fn format_range(first: i64, last: i64) -> String {
 fn format_write(write: Option<&Write>) -> String {
     let Some(write) = write else { return "nothing".to_owned() };
     let batches = write.batches.iter().map(|batch| {
-        let state = STATES[usize::try_from(batch.state).expect("a state")];
+        let state = STATES[usize::try_from(batch.state).expect("the state should be valid")];
         format!("{} {state} x{}", format_range(batch.first_offset, batch.last_offset), batch.count)
     });
     let batches = batches.collect::<Vec<_>>().join(", ");
@@ -40,7 +40,7 @@ impl SharePartitionFixture {
     fn new() -> Self {
         let limits =
             Limits { lock_ms: 5_000, max_record_locks: 2_000, max_deliveries: 5, renew_enabled: true, has_dlq: false };
-        let partition = SharePartition::new(0, &[]).expect("nothing contradicts nothing");
+        let partition = SharePartition::new(0, &[]).expect("an empty state should be valid");
         Self { now: Monotonic(0), limits, log: Vec::new(), partition }
     }
 
@@ -55,11 +55,11 @@ impl SharePartitionFixture {
                 String::new()
             }
             ["limit", "deliveries", count] => {
-                self.limits.max_deliveries = count.parse().expect("a count");
+                self.limits.max_deliveries = count.parse().expect("the count should parse");
                 String::new()
             }
             ["limit", "locks", count] => {
-                self.limits.max_record_locks = count.parse().expect("a count");
+                self.limits.max_record_locks = count.parse().expect("the count should parse");
                 String::new()
             }
             ["dead", "letters"] => {
@@ -74,12 +74,17 @@ impl SharePartitionFixture {
                             panic!("{batch}")
                         };
                         let (first_offset, last_offset) = range(offsets);
-                        let state = STATES.iter().position(|known| *known == state).expect("a state");
+                        let state = STATES.iter().position(|known| *known == state).expect("the state should be valid");
                         let state = i8::try_from(state).expect("few");
-                        StateBatch { first_offset, last_offset, state, count: count.parse().expect("a count") }
+                        StateBatch {
+                            first_offset,
+                            last_offset,
+                            state,
+                            count: count.parse().expect("the count should parse"),
+                        }
                     })
                     .collect();
-                let read = SharePartition::new(start.parse().expect("an offset"), &batches);
+                let read = SharePartition::new(start.parse().expect("the offset should parse"), &batches);
                 read.map_or_else(
                     |reason| reason,
                     |read| {
@@ -89,11 +94,11 @@ impl SharePartitionFixture {
                 )
             }
             ["begins", at] => {
-                self.partition.advance_to_log_start(at.parse().expect("an offset"));
+                self.partition.advance_to_log_start(at.parse().expect("the offset should parse"));
                 String::new()
             }
             ["wait", ms] => {
-                self.now = self.now.plus_millis(ms.parse().expect("a time"));
+                self.now = self.now.plus_millis(ms.parse().expect("the duration should parse"));
                 let is_due = self.partition.next_deadline().is_some_and(|at| at <= self.now);
                 let write = if is_due { self.partition.expire(self.now, &self.limits) } else { None };
                 format_write(write.as_ref())
@@ -104,11 +109,16 @@ impl SharePartitionFixture {
                 format_write(self.partition.archive_dead_letters(&dead).as_ref())
             }
             [member, "goes"] => format_write(self.partition.release_member(&self.limits, member).as_ref()),
-            [member, "takes", count, options @ ..] => self.acquire(member, count.parse().expect("a count"), options),
+            [member, "takes", count, options @ ..] => {
+                self.acquire(member, count.parse().expect("the count should parse"), options)
+            }
             [member, verb @ ("says" | "lost"), offsets, ack_types @ ..] => {
-                let ack_types = ack_types
-                    .iter()
-                    .map(|ack_types| ACK_TYPE_NAMES.iter().position(|known| known == ack_types).expect("a word"));
+                let ack_types = ack_types.iter().map(|ack_types| {
+                    ACK_TYPE_NAMES
+                        .iter()
+                        .position(|known| known == ack_types)
+                        .expect("the acknowledge type should be known")
+                });
                 let ack_types = ack_types.map(|at| i8::try_from(at).expect("few")).collect();
                 let (first_offset, last_offset) = range(offsets);
                 self.acknowledge(
@@ -117,7 +127,7 @@ impl SharePartitionFixture {
                     *verb == "says",
                 )
             }
-            other => panic!("{other:?} is no event"),
+            other => panic!("unknown event {other:?}"),
         }
     }
 
@@ -231,6 +241,9 @@ fn check_invariants(play: &SharePartitionFixture, seed: u64) {
         _ => None,
     });
     if let Some(earliest) = earliest.min() {
-        assert!(partition.next_lock_expiry.is_some_and(|at| at <= earliest), "seed {seed}: nobody wakes for a lock");
+        assert!(
+            partition.next_lock_expiry.is_some_and(|at| at <= earliest),
+            "seed {seed}: no timer is set for a lock's expiry"
+        );
     }
 }

@@ -36,12 +36,12 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 fn read(value: &str) -> Record {
-    Record::decode(&bytes(KEY), Some(&bytes(value))).expect("readable").expect("of this kind")
+    Record::decode(&bytes(KEY), Some(&bytes(value))).expect("readable").expect("the record type should be known")
 }
 
 /// Sorts a record's partitions, which Kafka writes in hash table order.
 fn with_sorted_partitions(record: &Record) -> TransactionLogValue<'static> {
-    let mut value = record.value.clone().expect("no tombstone");
+    let mut value = record.value.clone().expect("the record should not be a tombstone");
     value.transaction_partitions.iter_mut().flatten().for_each(|topic| topic.partition_ids.sort_unstable());
     value
 }
@@ -51,23 +51,27 @@ fn kafka_records_round_trip() {
     for value in VALUES.into_iter().chain(V0_VALUES) {
         let record = read(value);
         assert_eq!(record.encode(), (bytes(KEY), Some(bytes(value))));
-        let entry = Entry::from_record(record.value.as_ref().expect("no tombstone")).expect("a known state");
-        assert_eq!(entry.to_record(1), with_sorted_partitions(&record), "nothing is left out");
+        let entry = Entry::from_record(record.value.as_ref().expect("the record should not be a tombstone"))
+            .expect("the state should be known");
+        assert_eq!(entry.to_record(1), with_sorted_partitions(&record), "no field should be lost");
     }
-    assert_eq!(Record::decode(&bytes(KEY), None).expect("readable").expect("of this kind").value, None);
+    assert_eq!(
+        Record::decode(&bytes(KEY), None).expect("readable").expect("the record type should be known").value,
+        None
+    );
 }
 
 #[test]
 fn same_operations_write_same_records_as_kafka() {
     let mut world = TxnFixture::new(2);
-    world.init("other", None).expect("a producer before");
+    world.init("other", None).expect("the first producer should initialize");
     world.log.clear();
     let expected: Vec<_> = VALUES.iter().map(|value| with_sorted_partitions(&read(value))).collect();
     let at = |world: &mut TxnFixture, record: usize| {
         world.now.wall = Timestamp(expected[record].transaction_last_update_timestamp_ms);
     };
     at(&mut world, 0);
-    world.init("tx", None).expect("a producer");
+    world.init("tx", None).expect("the producer should initialize");
     for (record, partition) in [(1, ("t", 2)), (2, ("t", 0))] {
         at(&mut world, record);
         world.add(producer(2, 0), &[partition]).expect("added");

@@ -102,7 +102,7 @@ impl TestDriver for Producers {
     fn on_action(&mut self, markers: Markers) {
         let one = (markers.id.to_string(), markers.transaction);
         let known = *self.outcomes.entry(one).or_insert(markers.outcome);
-        assert_eq!(known, markers.outcome, "{markers:?} ends twice");
+        assert_eq!(known, markers.outcome, "{markers:?} has two different outcomes");
         self.markers.push(markers);
     }
 
@@ -115,7 +115,11 @@ impl TestDriver for Producers {
             let all = machine.entries();
             all.map(|(id, entry)| (id.clone(), entry.producer, entry.state, entry.partitions.clone())).collect()
         };
-        if summarize(live) == summarize(folded) { Ok(()) } else { Err(format!("{live:?}, in the log {folded:?}")) }
+        if summarize(live) == summarize(folded) {
+            Ok(())
+        } else {
+            Err(format!("the live state is {live:?}, but the log gives {folded:?}"))
+        }
     }
 }
 

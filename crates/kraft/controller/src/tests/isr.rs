@@ -87,7 +87,7 @@ fn alter_partition_applies_requested_isr() {
     assert_eq!(alter(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]));
     let now = partition(&rig);
     assert_eq!((ids(&now.isr), now.leader_epoch, now.partition_epoch), (vec![1, 3], LeaderEpoch(0), 1));
-    assert_eq!(alter(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]), "it is so already");
+    assert_eq!(alter(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]), "an unchanged ISR should be accepted");
     assert_eq!(partition(&rig).partition_epoch, 1);
 }
 
@@ -103,11 +103,23 @@ fn invalid_isr_changes_are_rejected() {
     assert_eq!(code(&mut rig, &all, |data| data.leader_epoch += 1), ErrorCode::NotController);
     assert_eq!(code(&mut rig, &all, |data| data.partition_epoch += 1), ErrorCode::NotController);
     assert_eq!(code(&mut rig, &all, |data| data.partition_epoch -= 1), ErrorCode::InvalidUpdateVersion);
-    assert_eq!(code(&mut rig, &[(2, 2)], |_| {}), ErrorCode::InvalidRequest, "without the leader");
-    assert_eq!(code(&mut rig, &[(1, 1), (9, 9)], |_| {}), ErrorCode::InvalidRequest, "no replica");
-    assert_eq!(code(&mut rig, &[(1, 1), (2, 1)], |_| {}), ErrorCode::IneligibleReplica, "it was started again");
+    assert_eq!(
+        code(&mut rig, &[(2, 2)], |_| {}),
+        ErrorCode::InvalidRequest,
+        "an ISR without the leader should be rejected"
+    );
+    assert_eq!(
+        code(&mut rig, &[(1, 1), (9, 9)], |_| {}),
+        ErrorCode::InvalidRequest,
+        "an ISR with a non-replica should be rejected"
+    );
+    assert_eq!(
+        code(&mut rig, &[(1, 1), (2, 1)], |_| {}),
+        ErrorCode::IneligibleReplica,
+        "a replica with a stale broker epoch should be rejected"
+    );
     rig.fence_broker(2);
-    assert_eq!(code(&mut rig, &all, |_| {}), ErrorCode::IneligibleReplica, "it is fenced");
+    assert_eq!(code(&mut rig, &all, |_| {}), ErrorCode::IneligibleReplica, "a fenced replica should be rejected");
     let stale = AlterPartitionRequest { broker_id: 1, broker_epoch: 0, ..Default::default() };
     assert_eq!(rig.controller.alter_partition(&stale).unwrap_err().code, ErrorCode::StaleBrokerEpoch);
 }
@@ -123,7 +135,7 @@ fn controlled_shutdown_moves_leadership_first() {
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr)), (NodeId(2), vec![2, 3]));
     let records = rig.log.len();
-    assert!(!rig.send_request(&stop).should_shut_down, "broker 3 does not know of the new leader yet");
+    assert!(!rig.send_request(&stop).should_shut_down, "shutdown should wait until broker 3 knows the new leader");
     assert_eq!(rig.log.len(), records);
     rig.send_request(&BrokerHeartbeatRequest { current_metadata_offset: 101, ..slow });
     let reply = rig.send_request(&stop);
@@ -158,12 +170,16 @@ fn alter_min_isr(rig: &mut ControllerFixture, resource_type: i8, name: &'static 
 #[test]
 fn eligible_leader_replicas_can_lead_again() {
     let mut rig = elr_fixture();
-    assert_eq!(alter_min_isr(&mut rig, 4, "1", "1"), ErrorCode::InvalidConfig.code(), "it is one for all brokers");
+    assert_eq!(
+        alter_min_isr(&mut rig, 4, "1", "1"),
+        ErrorCode::InvalidConfig.code(),
+        "min.insync.replicas should not be settable per broker"
+    );
     [3, 2, 1].into_iter().for_each(|node| rig.fence_broker(node));
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr), ids(&now.elr)), (NodeId::NONE, vec![], vec![1, 2]));
     rig.unfence_broker(3);
-    assert_eq!(partition(&rig).leader, NodeId::NONE, "it lacks what the others have confirmed");
+    assert_eq!(partition(&rig).leader, NodeId::NONE, "a replica that lacks committed records should not lead");
     rig.unfence_broker(2);
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr), now.leader_recovery_state), (NodeId(2), vec![2], 0));
@@ -172,9 +188,17 @@ fn eligible_leader_replicas_can_lead_again() {
     assert_eq!(ids(&now.elr), [1]);
     assert_eq!(alter_min_isr(&mut rig, 2, "t", "1"), 0);
     assert!(partition(&rig).elr.is_empty());
-    assert_eq!(partition(&rig).partition_epoch, now.partition_epoch + 1, "as Kafka's nodes count it");
+    assert_eq!(
+        partition(&rig).partition_epoch,
+        now.partition_epoch + 1,
+        "the partition epoch should be bumped, as in Kafka"
+    );
     assert_eq!(alter_min_isr(&mut rig, 2, "t", "2"), 0);
-    assert_eq!(partition(&rig).partition_epoch, now.partition_epoch + 1, "there was nothing to clear");
+    assert_eq!(
+        partition(&rig).partition_epoch,
+        now.partition_epoch + 1,
+        "the epoch should not change when there is nothing to clear"
+    );
 }
 
 #[test]
@@ -272,7 +296,7 @@ fn leadership_returns_to_the_preferred_replica() {
     let reply = rig.send_request(&preferred);
     assert_eq!(code(&reply), ErrorCode::PreferredLeaderNotAvailable);
     rig.unfence_broker(1);
-    assert!(rig.controller.rebalance_leaders().is_empty(), "it is not in sync yet");
+    assert!(rig.controller.rebalance_leaders().is_empty(), "an out-of-sync preferred leader should not be elected");
     let epoch = partition(&rig).partition_epoch;
     let isr = |data: &mut PartitionData| data.partition_epoch = epoch;
     // Broker 2 is now the leader, so broker 1's request is rejected.
@@ -284,7 +308,7 @@ fn leadership_returns_to_the_preferred_replica() {
     let records = rig.controller.rebalance_leaders();
     rig.commit(ControllerResult { records, response: () });
     assert_eq!(partition(&rig).leader, NodeId(1));
-    assert!(rig.send_request(&preferred).replica_election_results.is_empty(), "nothing had to change");
+    assert!(rig.send_request(&preferred).replica_election_results.is_empty(), "no election should be needed");
 }
 
 fn reassign(rig: &mut ControllerFixture, replicas: Option<Vec<i32>>) -> ErrorCode {
@@ -375,7 +399,7 @@ fn new_controller_fences_brokers_after_a_full_session() {
     let records = rig.controller.fence_expired(now.plus_millis(9_000), NodeId(1), &BTreeMap::new());
     rig.commit(ControllerResult { records, response: () });
     let now = partition(&rig);
-    assert_eq!((now.leader, ids(&now.isr)), (NodeId(1), vec![1]), "its own broker lives as it does");
+    assert_eq!((now.leader, ids(&now.isr)), (NodeId(1), vec![1]), "the controller's local broker should not be fenced");
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn registration_error_lists_all_features_and_the_fix() {
     let rejected = rig.controller.register_broker(Monotonic(0), &older, Offset(1)).unwrap_err();
     assert_eq!(rejected.code, ErrorCode::UnsupportedVersion);
     for part in [
-        "broker 1 does not support what the cluster has finalized: share.version 1, transaction.version 2",
+        "broker 1 does not support the cluster's finalized feature levels: share.version 1, transaction.version 2",
         "downgrade --feature share.version=0 --feature transaction.version=0",
     ] {
         assert!(rejected.message.contains(part), "{}", rejected.message);
@@ -160,7 +160,11 @@ fn group_session_timeout_must_exceed_heartbeat_interval() {
     assert_eq!(code("consumer.session.timeout.ms", "5000"), ErrorCode::InvalidConfig);
     assert_eq!(code("consumer.heartbeat.interval.ms", "45000"), ErrorCode::InvalidConfig);
     assert_eq!(code("consumer.session.timeout.ms", "60000"), ErrorCode::None);
-    assert_eq!(code("consumer.heartbeat.interval.ms", "59999"), ErrorCode::None, "beside the group's own session");
+    assert_eq!(
+        code("consumer.heartbeat.interval.ms", "59999"),
+        ErrorCode::None,
+        "the interval should be checked against the group's own session timeout"
+    );
     assert_eq!(code("consumer.heartbeat.interval.ms", "60000"), ErrorCode::InvalidConfig);
 }
 

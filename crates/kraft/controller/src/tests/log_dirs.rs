@@ -71,14 +71,22 @@ fn place_replicas_assigns_dirs_only_for_given_broker() {
     rig.commit(decision);
     let dir_of = |node, index| partition(&rig, "t", index).directory_of(NodeId(node));
     assert_eq!([dir_of(1, 0), dir_of(1, 1)], [Uuid(1_001), Uuid(1_000)]);
-    assert_eq!([dir_of(2, 0), dir_of(2, 1)], [Uuid::UNASSIGNED_DIR; 2], "with several log dirs the broker chooses");
+    assert_eq!(
+        [dir_of(2, 0), dir_of(2, 1)],
+        [Uuid::UNASSIGNED_DIR; 2],
+        "a broker with several log directories should choose one itself"
+    );
     let mut decision = rig.controller.create_topics(
         &CreateTopicsRequest { topics: vec![topic("u", 1, 2)], ..CreateTopicsRequest::default() },
         crate::UNLIMITED_QUOTA,
     );
     crate::assign_replica_dirs(&mut decision.records, NodeId(1), || None);
     rig.commit(decision);
-    assert_eq!(partition(&rig, "u", 0).directory_of(NodeId(1)), Uuid::UNASSIGNED_DIR, "it has none to say");
+    assert_eq!(
+        partition(&rig, "u", 0).directory_of(NodeId(1)),
+        Uuid::UNASSIGNED_DIR,
+        "the replica should stay unassigned if no directory is chosen"
+    );
 }
 
 #[test]
@@ -94,7 +102,11 @@ fn offline_log_dir_affects_only_its_own_partitions() {
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
     assert_eq!(state(&rig, "t", 2), (1, vec![1], vec![]));
     assert_eq!(partition(&rig, "t", 1).leader_epoch, LeaderEpoch(epoch.0 + 1));
-    assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 0, "it is known");
+    assert_eq!(
+        send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]),
+        0,
+        "an already reported directory should write no records"
+    );
     // A replica assigned to a directory that was already offline.
     create(&mut rig, "late", &[1], &[&[Uuid(1_001)]]);
     assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 1);

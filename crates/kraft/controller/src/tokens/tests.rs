@@ -54,7 +54,7 @@ fn create(controller: &mut Controller, by: &str, request: &CreateDelegationToken
     let reply = applied(controller, decision);
     match ErrorCode::from_code(reply.error_code) {
         Some(ErrorCode::None) => Ok(reply),
-        code => Err(code.expect("a known error")),
+        code => Err(code.expect("the error code should be known")),
     }
 }
 
@@ -83,7 +83,8 @@ fn request_for_owner(kind: &'static str, name: &'static str) -> CreateDelegation
 #[test]
 fn token_is_created_renewed_and_expired() {
     let mut controller = controller_with_tokens();
-    let token = create(&mut controller, "User:alice", &CreateDelegationTokenRequest::default()).expect("it is made");
+    let token = create(&mut controller, "User:alice", &CreateDelegationTokenRequest::default())
+        .expect("the token should be created");
     assert_eq!((&*token.principal_type, &*token.principal_name), ("User", "alice"));
     assert_eq!((token.issue_timestamp_ms, token.expiry_timestamp_ms, token.max_timestamp_ms), {
         (NOW, NOW + DAY, NOW + 7 * DAY)
@@ -105,16 +106,16 @@ fn token_is_created_renewed_and_expired() {
 fn token_cannot_outlive_its_max_lifetime() {
     let mut controller = controller_with_tokens();
     let short = CreateDelegationTokenRequest { max_lifetime_ms: HOUR, ..CreateDelegationTokenRequest::default() };
-    let token = create(&mut controller, "User:alice", &short).expect("it is made");
+    let token = create(&mut controller, "User:alice", &short).expect("the token should be created");
     assert_eq!((token.expiry_timestamp_ms, token.max_timestamp_ms), (NOW + HOUR, NOW + HOUR));
     assert_eq!(renew(&mut controller, "User:alice", NOW + 1, &token.hmac, DAY), Ok(NOW + HOUR));
     let long = CreateDelegationTokenRequest { max_lifetime_ms: i64::MAX, ..CreateDelegationTokenRequest::default() };
-    let token = create(&mut controller, "User:alice", &long).expect("it is made");
+    let token = create(&mut controller, "User:alice", &long).expect("the token should be created");
     assert_eq!(token.max_timestamp_ms, NOW + 7 * DAY);
     let old = controller.remove_expired_tokens(Timestamp(NOW + HOUR + 1));
     applied(&mut controller, ControllerResult { records: old, response: () });
     let left: Vec<_> = controller.image().delegation_tokens().map(|token| token.token_id.to_string()).collect();
-    assert_eq!(left, [token.token_id], "the short one is removed");
+    assert_eq!(left, [token.token_id], "the short-lived token should be removed");
 }
 
 /// S36: neither ACLs nor being the requester allow another user to change a token.
@@ -130,7 +131,7 @@ fn s36_only_owner_and_renewers_can_change_a_token() {
         CreateDelegationTokenRequest { renewers: vec![renewer], ..request_for_owner("User", "carol") }
     };
     assert_eq!(create(&mut controller, "User:alice", &renewers("Group")), Err(ErrorCode::InvalidPrincipalType));
-    let token = create(&mut controller, "User:alice", &renewers("User")).expect("it is made");
+    let token = create(&mut controller, "User:alice", &renewers("User")).expect("the token should be created");
     assert_eq!((&*token.principal_name, &*token.token_requester_principal_name), ("carol", "alice"));
     for (principal, may) in [("User:bob", true), ("User:carol", true), ("User:alice", false), ("Group:carol", false)] {
         let expected = if may { Ok(NOW + DAY) } else { Err(ErrorCode::DelegationTokenOwnerMismatch) };

@@ -207,7 +207,7 @@ impl Quorum {
         voted: Option<(NodeId, Uuid)>,
         out: &mut Vec<Output>,
     ) {
-        assert!(epoch >= self.state.epoch, "epoch {epoch} after {}", self.state.epoch);
+        assert!(epoch >= self.state.epoch, "the epoch must not decrease: got {epoch} after {}", self.state.epoch);
         let state = ElectionState { epoch, leader, voted, static_voters: self.state.static_voters.clone() };
         if state != self.state {
             self.state = state;

@@ -71,7 +71,7 @@ impl Quorum {
             add_control(batch, self.wall_time, ControlType::KRaftVersion, &KRaftVersion { level }.encode());
         }
         let offset = self.log_end().plus(i64::from(batch.record_count()));
-        let record = voters.record().expect("a static quorum has no record of its voters");
+        let record = voters.record().expect("only a dynamic quorum should write a voters record");
         add_control(batch, self.wall_time, ControlType::KRaftVoters, &record.encode());
         self.voters.push(offset, voters);
         self.on_voters_changed();

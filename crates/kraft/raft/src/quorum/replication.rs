@@ -240,8 +240,8 @@ impl Quorum {
         let end = if mine.epoch == diverging.epoch { mine.end.min(diverging.end) } else { mine.end };
         assert!(
             end >= self.high_watermark,
-            "the leader would have committed records cut: at {end}, below the high watermark {}. The controllers \
-             have lost metadata: were their disks formatted anew?",
+            "the leader requested truncation of committed records: offset {end} is below the high watermark {}. The \
+             controllers have lost metadata; check whether their disks were reformatted",
             self.high_watermark
         );
         if end < self.log_end() {

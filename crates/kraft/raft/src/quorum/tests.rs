@@ -50,7 +50,7 @@ fn r15_sole_voter_persists_its_vote_before_leading() {
     assert_eq!((view.header.record_count, view.header.leader_epoch, quorum.log_end()), (3, LeaderEpoch(1), Offset(3)));
     let mut scratch = Vec::new();
     let change = view.records(&mut scratch, 1 << 20).unwrap().next().unwrap().unwrap();
-    assert_eq!(LeaderChange::decode(change.value.unwrap()).unwrap().version, 0, "Kafka reads no other version");
+    assert_eq!(LeaderChange::decode(change.value.unwrap()).unwrap().version, 0, "Kafka only reads version 0");
 }
 
 #[test]
@@ -128,8 +128,8 @@ fn new_leader_reports_no_high_watermark_before_its_first_commit() {
             _ => None,
         })
     };
-    assert_eq!(reported(&mut quorum, 10), Some(Offset::NONE), "the records come all the same");
-    assert_eq!(reported(&mut quorum, 11), None, "there is no news");
+    assert_eq!(reported(&mut quorum, 10), Some(Offset::NONE), "the records should still be returned");
+    assert_eq!(reported(&mut quorum, 11), None, "the fetch should wait, because nothing has changed");
     quorum.step(Monotonic(0), Timestamp(5), RaftInput::Durable(Offset(11)), &mut Vec::new());
     assert_eq!(reported(&mut quorum, 11), Some(Offset(11)));
 }
@@ -153,7 +153,7 @@ fn diverge_at(end: i64) -> Offset {
 #[test]
 fn r14_follower_halts_instead_of_truncating_committed_records() {
     assert_eq!(diverge_at(5), Offset(5));
-    let halted = std::panic::catch_unwind(|| diverge_at(4)).expect_err("it halts");
+    let halted = std::panic::catch_unwind(|| diverge_at(4)).expect_err("truncating committed records should panic");
     assert!(halted.downcast_ref::<String>().is_some_and(|reason| reason.contains("below the high watermark 5")));
 }
 
@@ -179,7 +179,7 @@ fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
         }
         observer.leader() == Some(NodeId(3))
     };
-    (0..60_000).step_by(10).find(has_found).expect("within a minute") - elected_at
+    (0..60_000).step_by(10).find(has_found).expect("the observer should find the leader within a minute") - elected_at
 }
 
 /// The new leader fences a broker that takes 3 s to find it.

@@ -7,14 +7,14 @@ use types::ConfigError;
 
 /// Length of the trailing integrity hash, in bytes.
 const DIGEST_BYTES: usize = 20;
-const MISSING_PASSWORD_MESSAGE: &str = "its password is missing";
+const MISSING_PASSWORD_MESSAGE: &str = "the store password is missing";
 
 /// A reader over a JKS file: the magic number, the version, and then the entries.
 struct JksReader<'a>(&'a [u8]);
 
 impl<'a> JksReader<'a> {
     fn bytes(&mut self, count: usize) -> Result<&'a [u8], ConfigError> {
-        let (head, rest) = self.0.split_at_checked(count).ok_or("it ends too early")?;
+        let (head, rest) = self.0.split_at_checked(count).ok_or("unexpected end of file")?;
         self.0 = rest;
         Ok(head)
     }
@@ -44,7 +44,7 @@ pub(super) fn read(
     password: Option<&Secret>,
     key_password: Option<&Secret>,
 ) -> Result<KeyStore, ConfigError> {
-    let sealed = bytes.len().checked_sub(DIGEST_BYTES).ok_or("it ends too early")?;
+    let sealed = bytes.len().checked_sub(DIGEST_BYTES).ok_or("unexpected end of file")?;
     if let Some(password) = password
         && !encrypted_key::verify_jks_digest(&bytes[..sealed], &bytes[sealed..], password)
     {
@@ -69,7 +69,7 @@ pub(super) fn read(
                 store.keys.push(KeyEntry { key, chain: chain? });
             }
             2 => store.certificates.push(input.read_certificate(version)?),
-            _ => return Err("it contains an entry of an unknown type".into()),
+            _ => return Err("the store contains an entry of an unknown type".into()),
         }
     }
     Ok(store)

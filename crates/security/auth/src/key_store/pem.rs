@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use types::ConfigError;
 
 pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "it is not PEM text")?;
+    let text = std::str::from_utf8(bytes).map_err(|_| "the file is not PEM text")?;
     let (mut keys, mut certificates) = (Vec::new(), Vec::new());
     for section in PemSections(text) {
         let (label, content) = section?;
@@ -16,7 +16,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
             "CERTIFICATE" | "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => certificates.push(content),
             "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => keys.push(content),
             "ENCRYPTED PRIVATE KEY" => {
-                let password = password.ok_or("its private key is encrypted: set ssl.key.password")?;
+                let password = password.ok_or("the private key is encrypted: set ssl.key.password")?;
                 keys.push(encrypted_key::decrypt_private_key(&content, password)?);
             }
             // Ignore other sections, such as parameters and certificate requests.
@@ -24,10 +24,12 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
         }
     }
     match (keys.pop(), keys.pop()) {
-        (None, _) if certificates.is_empty() => Err("it has neither a certificate nor a key".into()),
+        (None, _) if certificates.is_empty() => Err("the file contains no certificate or private key".into()),
         (None, _) => Ok(KeyStore { keys: Vec::new(), certificates }),
-        (Some(_), Some(_)) => Err("it contains more than one private key: keep only one".into()),
-        (Some(_), None) if certificates.is_empty() => Err("it contains a private key but no certificate for it".into()),
+        (Some(_), Some(_)) => Err("the file contains more than one private key: keep only one".into()),
+        (Some(_), None) if certificates.is_empty() => {
+            Err("the file contains a private key but no certificate for it".into())
+        }
         (Some(key), None) => {
             Ok(KeyStore { keys: vec![KeyEntry { key, chain: certificates }], certificates: Vec::new() })
         }
@@ -44,16 +46,16 @@ impl<'t> Iterator for PemSections<'t> {
         let (_, after) = self.0.split_once("-----BEGIN ")?;
         let Some((label, after)) = after.split_once("-----") else {
             self.0 = "";
-            return Some(Err("a BEGIN line has no ending dashes".into()));
+            return Some(Err("a BEGIN line is missing its closing dashes".into()));
         };
         let Some((content, rest)) = after.split_once(&format!("-----END {label}-----")) else {
             self.0 = "";
-            return Some(Err(format!("the section {label} has no end").into()));
+            return Some(Err(format!("section {label} has no END line").into()));
         };
         self.0 = rest;
         if content.contains("Proc-Type") {
             return Some(Err(
-                "its private key uses legacy OpenSSL encryption: convert it with `openssl pkcs8 -topk8`".into()
+                "the private key uses legacy OpenSSL encryption: convert it with `openssl pkcs8 -topk8`".into()
             ));
         }
         let digits: String = content.split_whitespace().collect();

@@ -24,9 +24,11 @@ pub(super) fn read(
         archive => archive,
     };
     let archive = archive.map_err(|error| match error {
-        Error::UnpadError | Error::Pkcs5Error(_) if password.is_none() => "its password is missing".to_owned(),
-        Error::UnpadError | Error::Pkcs5Error(_) => format!("{WRONG_PASSWORD} for its key: check ssl.key.password"),
-        error => format!("it is not a valid PKCS12 store: {error}"),
+        Error::UnpadError | Error::Pkcs5Error(_) if password.is_none() => "the store password is missing".to_owned(),
+        Error::UnpadError | Error::Pkcs5Error(_) => {
+            format!("{WRONG_PASSWORD} for the private key: check ssl.key.password")
+        }
+        error => format!("the file is not a valid PKCS12 store: {error}"),
     })?;
     let all: Vec<Vec<u8>> = archive.certs.iter().map(|bag| bag.cert.as_der().to_vec()).collect();
     let mut keys = Vec::new();

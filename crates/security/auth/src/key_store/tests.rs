@@ -5,19 +5,22 @@ use crate::{Secret, subject};
 
 fn store(name: &str, password: &str) -> Result<KeyStore, String> {
     let path = format!("{}/testdata/stores/{name}", env!("CARGO_MANIFEST_DIR"));
-    let bytes = std::fs::read(&path).expect("the store is there");
+    let bytes = std::fs::read(&path).expect("the store file should exist");
     let kind = if name.ends_with(".pem") { StoreKind::Pem } else { StoreKind::Java };
     let password = Some(Secret::new(password)).filter(|password| !password.expose_secret().is_empty());
     Ok(KeyStore::read(&bytes, kind, password.as_ref(), None)?)
 }
 
 fn names(certificates: &[Vec<u8>]) -> Vec<String> {
-    certificates.iter().map(|certificate| subject(certificate).expect("it has a name")).collect()
+    certificates
+        .iter()
+        .map(|certificate| subject(certificate).expect("the certificate should have a subject"))
+        .collect()
 }
 
 #[test]
 fn all_store_formats_yield_the_same_key() {
-    let expected = store("node.pem", "secret").expect("it can be read");
+    let expected = store("node.pem", "secret").expect("the store should parse");
     assert_eq!(names(&expected.keys[0].chain), ["CN=node,O=Thalweg", "CN=Test CA"]);
     for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node-3des.pem"] {
         let read = store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
@@ -25,7 +28,7 @@ fn all_store_formats_yield_the_same_key() {
         assert_eq!(read.keys[0].chain, expected.keys[0].chain, "{name}");
         // Java and openssl wrap the same key in different attributes.
         let tail = |key: &[u8]| key[key.len() - 64..].to_vec();
-        assert!(tail(&read.keys[0].key) == tail(&expected.keys[0].key), "{name} has another key");
+        assert!(tail(&read.keys[0].key) == tail(&expected.keys[0].key), "{name} has a different key");
     }
 }
 
@@ -40,29 +43,36 @@ fn trust_stores_contain_only_certificates() {
 #[test]
 fn wrong_password_is_reported() {
     for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node.pem", "trust.p12", "trust.jks"] {
-        let reason = store(name, "other!").expect_err("the password is wrong");
+        let reason = store(name, "other!").expect_err("a wrong password should be rejected");
         assert!(reason.contains("the password is wrong"), "{name}: {reason}");
     }
-    assert!(store("node.p12", "").expect_err("it needs one").contains("password is missing"));
-    assert!(store("node.pem", "").expect_err("it needs one").contains("ssl.key.password"));
+    assert!(store("node.p12", "").expect_err("the store should require a password").contains("password is missing"));
+    assert!(store("node.pem", "").expect_err("the store should require a password").contains("ssl.key.password"));
 }
 
 #[test]
 fn malformed_store_is_reported() {
-    let read = |bytes: &[u8], kind| KeyStore::read(bytes, kind, None, None).expect_err("it is none");
-    assert!(read(b"-----BEGIN CERTIFICATE-----", StoreKind::Java).contains("set the store's type to PEM"));
+    let read =
+        |bytes: &[u8], kind| KeyStore::read(bytes, kind, None, None).expect_err("an invalid store should be rejected");
+    assert!(read(b"-----BEGIN CERTIFICATE-----", StoreKind::Java).contains("set the store type to PEM"));
     assert!(read(b"", StoreKind::Java).contains("neither"));
-    assert!(read(b"hello", StoreKind::Pem).contains("neither a certificate nor a key"));
-    assert!(read(&[0xfe, 0xed, 0xfe, 0xed], StoreKind::Java).contains("too early"));
+    assert!(read(b"hello", StoreKind::Pem).contains("no certificate or private key"));
+    assert!(read(&[0xfe, 0xed, 0xfe, 0xed], StoreKind::Java).contains("unexpected end of file"));
     assert!(read(&[0x30, 3, 2, 1, 3], StoreKind::Java).contains("not a valid PKCS12 store"));
 }
 
 #[test]
 fn a_pkcs12_store_may_have_no_password_or_two() {
-    assert_eq!(names(&store("trust-clear.p12", "").expect("it needs none").certificates), ["CN=Test CA"]);
+    assert_eq!(
+        names(&store("trust-clear.p12", "").expect("the store should not require a password").certificates),
+        ["CN=Test CA"]
+    );
     let bytes = include_bytes!("../../testdata/stores/node-two-passwords.p12");
     let read =
         |key: &str| KeyStore::read(bytes, StoreKind::Java, Some(&Secret::new("secret")), Some(&Secret::new(key)));
-    assert_eq!(names(&read("other").expect("both are right").keys[0].chain), ["CN=node,O=Thalweg", "CN=Test CA"]);
-    assert!(read("wrong").expect_err("one is wrong").contains("ssl.key.password"));
+    assert_eq!(
+        names(&read("other").expect("both passwords should be accepted").keys[0].chain),
+        ["CN=node,O=Thalweg", "CN=Test CA"]
+    );
+    assert!(read("wrong").expect_err("a wrong key password should be rejected").contains("ssl.key.password"));
 }

@@ -16,8 +16,9 @@ impl TestIdentityProvider {
     fn new() -> TestIdentityProvider {
         let random = SystemRandom::new();
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
-        let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a key can be made");
-        let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("it was just made");
+        let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("key generation should succeed");
+        let key =
+            EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("the generated key should parse");
         TestIdentityProvider { key, random }
     }
 
@@ -25,13 +26,13 @@ impl TestIdentityProvider {
         let point = self.key.public_key().as_ref();
         let (x, y) = (URL_SAFE_NO_PAD.encode(&point[1..33]), URL_SAFE_NO_PAD.encode(&point[33..]));
         let set = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "one", "use": "sig", "x": x, "y": y}]});
-        KeySet::parse(set.to_string().as_bytes()).expect("it has a key")
+        KeySet::parse(set.to_string().as_bytes()).expect("the key set should parse")
     }
 
     fn token(&self, header: &Value, claims: &Value) -> String {
         let encode = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
         let signed = format!("{}.{}", encode(header), encode(claims));
-        let signature = self.key.sign(&self.random, signed.as_bytes()).expect("it can sign");
+        let signature = self.key.sign(&self.random, signed.as_bytes()).expect("signing should succeed");
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 }
@@ -73,16 +74,16 @@ fn s31_invalid_token_is_rejected() {
     let now = NOW_MS / 1000;
     let assert_rejected = |header: Value, claims: Value, reason: &str| {
         let error = validator().check(&provider.token(&header, &claims), &provider.keys(), NOW_MS);
-        let error = error.expect_err("it is not good");
+        let error = error.expect_err("the token should be rejected");
         assert!(error.contains(reason), "{error}");
     };
     for other in ["none", "HS256", "RS256", "ES384"] {
-        assert_rejected(with(header(), "alg", json!(other)), claims(), "is not the provider's");
+        assert_rejected(with(header(), "alg", json!(other)), claims(), "does not match the identity provider's keys");
     }
     assert_rejected(with(header(), "kid", json!("two")), claims(), "no key");
     assert_rejected(with(header(), "crit", json!(["b64"])), claims(), "extension");
     assert_rejected(header(), with(claims(), "exp", json!(now - 31)), "expired");
-    assert_rejected(header(), with(claims(), "exp", Value::Null), "no end");
+    assert_rejected(header(), with(claims(), "exp", Value::Null), "no expiration time");
     assert_rejected(header(), with(claims(), "nbf", json!(now + 31)), "not valid yet");
     assert_rejected(header(), with(claims(), "iat", Value::Null), "iat");
     assert_rejected(header(), with(claims(), "iss", json!("https://other.example")), "unexpected issuer");
@@ -91,7 +92,7 @@ fn s31_invalid_token_is_rejected() {
     let foreign_token = TestIdentityProvider::new().token(&header(), &claims());
     assert!(validator().check(&foreign_token, &provider.keys(), NOW_MS).is_err());
     let good = provider.token(&header(), &claims());
-    let unsigned = &good[..=good.rfind('.').expect("it has parts")];
+    let unsigned = &good[..=good.rfind('.').expect("the token should contain a period")];
     for invalid in ["", ".", "..", "a.b.c", unsigned] {
         assert!(validator().check(invalid, &provider.keys(), NOW_MS).is_err(), "{invalid}");
     }
@@ -108,7 +109,8 @@ fn key_set_keeps_only_signing_keys() {
 
 #[test]
 fn client_message_may_have_extensions() {
-    let message = parse_message(b"n,a=bob,\x01auth=Bearer a.b.c\x01traceId=1\x01\x01").expect("it is one");
+    let message =
+        parse_message(b"n,a=bob,\x01auth=Bearer a.b.c\x01traceId=1\x01\x01").expect("the message should parse");
     assert_eq!((message.authorization_id, message.token), ("bob", "a.b.c"));
     for invalid in [&b""[..], b"\x01", b"n,,\x01\x01", b"n,,\x01auth=Basic a\x01\x01", b"y,,\x01auth=Bearer a\x01\x01"]
     {

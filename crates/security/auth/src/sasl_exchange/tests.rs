@@ -6,7 +6,12 @@ use std::num::NonZeroU32;
 struct Users;
 
 fn credential(hash: ScramHash) -> ScramCredential {
-    ScramCredential::from_password(hash, "right", b"salt".to_vec(), NonZeroU32::new(4096).expect("it is not 0"))
+    ScramCredential::from_password(
+        hash,
+        "right",
+        b"salt".to_vec(),
+        NonZeroU32::new(4096).expect("4096 should be nonzero"),
+    )
 }
 
 impl CredentialStore for Users {
@@ -41,13 +46,14 @@ fn run_exchange(
     mechanism: Mechanism,
     credentials: &Credentials,
 ) -> Result<Authenticated, AuthenticationFailure> {
-    let mut client = SaslClient::new(mechanism, credentials, "mine").expect("the credentials are of its kind");
+    let mut client =
+        SaslClient::new(mechanism, credentials, "mine").expect("the credentials should match the mechanism");
     let mut message = client.first_message();
     loop {
         match server.step(&message, &Users)? {
             SaslStep::Continue(response) => {
-                let next = client.respond(&response).expect("the server is the real one");
-                message = next.expect("the server waits for more");
+                let next = client.respond(&response).expect("the client should accept the server's message");
+                message = next.expect("the client should have another message to send");
             }
             SaslStep::Done(response, authenticated) => {
                 assert_eq!(client.respond(&response), Ok(None));
@@ -98,13 +104,17 @@ fn scram_accepts_username_from_the_enclosing_protocol() {
 #[test]
 fn s26_unknown_user_and_wrong_password_are_indistinguishable() {
     for mechanism in PASSWORD_MECHANISMS {
-        let invalid = login(mechanism, &password("alice", "wrong", false)).expect_err("it is wrong");
+        let invalid =
+            login(mechanism, &password("alice", "wrong", false)).expect_err("a wrong password should be rejected");
         assert_eq!(login(mechanism, &password("carol", "right", false)), Err(invalid), "{mechanism}");
     }
-    let error = login(Mechanism::Plain, &password("carol", "x", false)).expect_err("there is no carol").message;
+    let error = login(Mechanism::Plain, &password("carol", "x", false))
+        .expect_err("an unknown user should be rejected")
+        .message;
     assert_eq!(error, "Authentication failed: Invalid username or password");
-    let error =
-        login(Mechanism::Scram(ScramHash::Sha512), &password("carol", "x", false)).expect_err("no carol").message;
+    let error = login(Mechanism::Scram(ScramHash::Sha512), &password("carol", "x", false))
+        .expect_err("an unknown user should be rejected")
+        .message;
     let scram =
         "Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-512";
     assert_eq!(error, scram);
@@ -118,7 +128,9 @@ fn s27_different_authorization_id_is_rejected() {
         (Mechanism::Scram(ScramHash::Sha256), b"n,a=admin,n=alice,r=mine"),
         (Mechanism::OauthBearer, b"n,a=admin,\x01auth=Bearer right\x01\x01"),
     ] {
-        let failure = SaslServer::new(mechanism).step(message, &Users).expect_err("she is not the admin");
+        let failure = SaslServer::new(mechanism)
+            .step(message, &Users)
+            .expect_err("a different authorization ID should be rejected");
         assert!(failure.message.contains("authorization id that is different"), "{failure:?}");
     }
 }
@@ -137,7 +149,8 @@ fn invalid_bearer_token_fails_after_client_acknowledgment() {
 fn old_librdkafka_is_identified_in_the_failure_reason() {
     let mut server = SaslServer::new(Mechanism::Scram(ScramHash::Sha256));
     assert!(matches!(server.step(b"n,,n=alice,r=mine", &Users), Ok(SaslStep::Continue(_))));
-    let failure = server.step(b"c=biws,r=mineminetheirs,p=AAAA", &Users).expect_err("the nonce is another");
+    let failure =
+        server.step(b"c=biws,r=mineminetheirs,p=AAAA", &Users).expect_err("a mismatched nonce should be rejected");
     assert!(failure.detail.is_some_and(|reason| reason.contains("2.6.1")));
     assert!(failure.message.ends_with("invalid credentials with SASL mechanism SCRAM-SHA-256"));
 }

@@ -7,32 +7,38 @@ use std::num::NonZeroU32;
 /// The example of RFC 7677, section 3.
 #[test]
 fn rfc_7677_example_exchange() {
-    let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("the RFC's salt is base64");
-    let rounds = NonZeroU32::new(4096).expect("it is not 0");
+    let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("the RFC's salt should be base64");
+    let rounds = NonZeroU32::new(4096).expect("4096 should be nonzero");
     let credential = ScramCredential::from_password(ScramHash::Sha256, "pencil", salt, rounds);
-    let first = ClientFirst::parse(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").expect("it is a first message");
+    let first = ClientFirst::parse(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").expect("the client-first message should parse");
     let challenge = ScramChallenge::new(ScramHash::Sha256, credential, first, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
     let expected = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
     assert_eq!(std::str::from_utf8(challenge.message()), Ok(expected));
 
     let mut client = Client::new(ScramHash::Sha256, "user", &Secret::new("pencil"), false, "rOprNGfwEbeRWgbNEkqO");
-    let last = client.respond(challenge.message()).expect("the server's message is in order").expect("it is answered");
+    let last = client
+        .respond(challenge.message())
+        .expect("the server-first message should be valid")
+        .expect("the client should respond");
     let expected =
         "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
     assert_eq!(std::str::from_utf8(&last), Ok(expected));
-    let proof = challenge.verify_client_final(&last).expect("the password is right");
+    let proof = challenge.verify_client_final(&last).expect("the client's proof should be valid");
     assert_eq!(std::str::from_utf8(&proof), Ok("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
     assert_eq!(client.respond(&proof), Ok(None));
 }
 
 fn run_exchange(hash: ScramHash, password: &str) -> Option<Vec<u8>> {
-    let rounds = NonZeroU32::new(4096).expect("it is not 0");
+    let rounds = NonZeroU32::new(4096).expect("4096 should be nonzero");
     let credential = ScramCredential::from_password(hash, "right", b"salt".to_vec(), rounds);
     let mut client = Client::new(hash, "a,b=c", &Secret::new(password), false, "mine");
-    let first = ClientFirst::parse(&client.client_first()).expect("it is a first message");
+    let first = ClientFirst::parse(&client.client_first()).expect("the client-first message should parse");
     assert_eq!((first.user.as_str(), first.is_token), ("a,b=c", false));
     let challenge = ScramChallenge::new(hash, credential, first, "theirs");
-    let last = client.respond(challenge.message()).expect("the server's message is in order").expect("it is answered");
+    let last = client
+        .respond(challenge.message())
+        .expect("the server-first message should be valid")
+        .expect("the client should respond");
     challenge.verify_client_final(&last)
 }
 
@@ -48,15 +54,18 @@ fn only_the_right_password_passes() {
 /// S28: a captured proof is useless in another exchange, and a modified one is rejected.
 #[test]
 fn s28_proof_cannot_be_replayed_or_modified() {
-    let rounds = NonZeroU32::new(4096).expect("it is not 0");
+    let rounds = NonZeroU32::new(4096).expect("4096 should be nonzero");
     let credential = ScramCredential::from_password(ScramHash::Sha256, "right", b"salt".to_vec(), rounds);
-    let first = || ClientFirst::parse(b"n,,n=alice,r=mine").expect("it is a first message");
+    let first = || ClientFirst::parse(b"n,,n=alice,r=mine").expect("the client-first message should parse");
     let challenge = |nonce: &str| ScramChallenge::new(ScramHash::Sha256, credential.clone(), first(), nonce);
     let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
-    let last = client.respond(challenge("one").message()).expect("it is in order").expect("it is answered");
+    let last = client
+        .respond(challenge("one").message())
+        .expect("the server-first message should be valid")
+        .expect("the client should respond");
     assert!(challenge("one").verify_client_final(&last).is_some());
     assert!(challenge("two").verify_client_final(&last).is_none());
-    let text = String::from_utf8(last).expect("it is text");
+    let text = String::from_utf8(last).expect("the message should be UTF-8");
     // `y,,` would mean that the client supports channel binding but believes that the server does not.
     let other_binding = text.replace("c=biws", &format!("c={}", STANDARD.encode("y,,")));
     assert!(challenge("one").verify_client_final(other_binding.as_bytes()).is_none());
@@ -71,7 +80,7 @@ fn s28_iteration_count_is_bounded() {
         assert_eq!(response.is_ok(), is_fine, "{rounds}: {response:?}");
     }
     let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
-    assert!(client.respond(b"r=mine,s=c2FsdA==,i=4096").is_err(), "a server adds something to the nonce");
+    assert!(client.respond(b"r=mine,s=c2FsdA==,i=4096").is_err(), "the server must extend the nonce");
 }
 
 #[test]
@@ -102,7 +111,8 @@ fn username_escaping_round_trips() {
 
 #[test]
 fn malformed_client_first_message_is_rejected() {
-    let token = ClientFirst::parse(b"n,a=alice,n=id,r=x,tokenauth=true").expect("it is a first message");
+    let token =
+        ClientFirst::parse(b"n,a=alice,n=id,r=x,tokenauth=true").expect("the client-first message should parse");
     assert!(token.is_token && token.authorization_id == "alice" && token.user == "id");
     for invalid in
         ["", "n,,", "y,,n=a,r=x", "p=tls-unique,,n=a,r=x", "n,,m=1,n=a,r=x", "n,,n=a", "n,,n=,r=x", "n,,n=a,r="]

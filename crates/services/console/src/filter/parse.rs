@@ -9,7 +9,7 @@ use std::fmt;
 const MAX_DEPTH: usize = 64;
 /// Maximum size of a compiled regex, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
-const SYNTAX_HINT: &str = "an expression looks like: value.price > 10 and key contains 'abc'";
+const SYNTAX_HINT: &str = "example: value.price > 10 and key contains 'abc'";
 
 /// A syntax error and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +92,7 @@ fn parse_quoted(characters: &[char], start: usize) -> Result<(String, usize), Sy
                 at += 1;
             }
             Some(_) => return Ok((text, at + 1)),
-            None => return Err(SyntaxError { position: start, message: "a string has no ending quote".to_owned() }),
+            None => return Err(SyntaxError { position: start, message: "unterminated string".to_owned() }),
         }
         at += 1;
     }
@@ -191,7 +191,7 @@ impl Parser {
             (Some(text), op) => Ok(Expression::Test(operand, Test::Compare(op, Literal::new(&text)))),
             (None, Compare::Equal) => Ok(Expression::Test(operand, Test::IsNull)),
             (None, Compare::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Test::IsNull)))),
-            (None, _) => Err(self.syntax_error("null is only compared with = or !=")),
+            (None, _) => Err(self.syntax_error("null can only be compared with = or !=")),
         }
     }
 
@@ -215,9 +215,7 @@ impl Parser {
         let word = match self.tokens.get(self.position) {
             Some((_, Token::Word(word))) => word.to_ascii_lowercase(),
             _ => {
-                return Err(
-                    self.syntax_error("one of value, key, header, partition, offset, timestamp, size is missing")
-                );
+                return Err(self.syntax_error("expected one of value, key, header, partition, offset, timestamp, size"));
             }
         };
         self.position += 1;
@@ -225,7 +223,9 @@ impl Parser {
             "value" => return Ok(Operand::Value(self.path()?)),
             "key" => return Ok(Operand::Key(self.path()?)),
             "header" | "headers" => match self.path()?.as_slice() {
-                [] => return Err(self.syntax_error("a header has a name: header.trace or header['trace-id']")),
+                [] => {
+                    return Err(self.syntax_error("expected a header name, such as header.trace or header['trace-id']"));
+                }
                 steps => Operand::Header(steps.iter().map(step_name).collect::<Vec<_>>().join(".")),
             },
             "anywhere" => Operand::Anywhere,
@@ -257,9 +257,7 @@ impl Parser {
                 Some((_, Token::QuotedString(text))) => Some(PathStep::Field(text.clone())),
                 _ => None,
             };
-            path.push(
-                step.ok_or_else(|| self.syntax_error("the name of a field, or a number in brackets, is missing"))?,
-            );
+            path.push(step.ok_or_else(|| self.syntax_error("expected a field name, or a number in brackets"))?);
             self.position += 1;
             if is_bracket && !self.consume_symbol("]") {
                 return Err(self.syntax_error("`]` is missing"));

@@ -91,19 +91,21 @@ fn syntax_error_reports_its_position() {
         ("value.price", 11, "one of ="),
         ("value.price > ", 14, "a number"),
         ("value.price > abc", 14, "in quotes"),
-        ("value = 'abc", 8, "has no end"),
+        ("value = 'abc", 8, "unterminated string"),
         ("(key = 1", 8, "`)` is missing"),
         ("key = 1 key = 2", 8, "`and` or `or`"),
         ("value ~ '('", 8, "pattern"),
         ("value[x] = 1", 6, "a number in brackets"),
         ("key = 1 § 2", 8, "§"),
-        ("value > null", 12, "only compared"),
+        ("value > null", 12, "can only be compared"),
     ] {
         let error = Filter::parse(text).expect_err(text);
         assert!(error.position == at && error.message.contains(reason), "{text}: {error:?}");
     }
     let deep = "(".repeat(100_000);
-    assert!(Filter::parse(&deep).expect_err("too deep").message.contains("more than 64 levels"));
+    assert!(
+        Filter::parse(&deep).expect_err("excessive nesting should be rejected").message.contains("more than 64 levels")
+    );
 }
 
 #[test]

@@ -78,7 +78,10 @@ impl SearchCriteria {
         match (chosen.is_empty(), self.partition) {
             (true, Some(partition)) => {
                 let count = described.partitions.len();
-                Err(HttpError::new(404, format!("{topic} has {count} partitions, no partition {partition}")))
+                Err(HttpError::new(
+                    404,
+                    format!("{topic} has {count} partitions; partition {partition} does not exist"),
+                ))
             }
             _ => Ok(chosen),
         }

@@ -42,7 +42,7 @@ pub(crate) async fn download(service: &Rc<Service>, ctx: Rc<UserContext>, topic:
             Ok(()) | Err(SearchAbort::Disconnected) => {}
             // The file is incomplete, so write the reason as its last line.
             Err(SearchAbort::Failed(failure)) => {
-                tracing::warn!(topic = name, reason = failure.message(), "a download ended early");
+                tracing::warn!(topic = name, reason = failure.message(), "record download failed before completion");
                 drop(chunks.send(format!("{}\n", json!({"error": failure.message()})).into()).await);
             }
         }

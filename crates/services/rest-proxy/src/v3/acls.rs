@@ -102,6 +102,6 @@ fn filter(attributes: &[(&'static str, String)]) -> Result<Filter, ProxyError> {
 fn find_by_name<T: Copy>(all: &[T], text: &str, name: fn(T) -> &'static str) -> Result<T, ProxyError> {
     all.iter().copied().find(|one| name(*one).eq_ignore_ascii_case(text)).ok_or_else(|| {
         let known: Vec<&str> = all.iter().map(|one| name(*one)).collect();
-        ProxyError::new(400, format!("{text} is none of {}", known.join(", ")))
+        ProxyError::new(400, format!("invalid value {text}: expected one of {}", known.join(", ")))
     })
 }

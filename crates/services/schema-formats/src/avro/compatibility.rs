@@ -5,7 +5,7 @@ use super::{Body, Field, Kind, MAX_DEPTH, Name, Named, Node, Schema};
 use crate::difference::{Difference, RoleLabels};
 use std::collections::BTreeMap;
 
-/// Maximum number of reported incompatibilities. A widely used type would otherwise repeat its own.
+/// Maximum number of reported incompatibilities. Those of a widely used type would otherwise be repeated for every use.
 const MAX_DIFFERENCES: usize = 50;
 
 pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: RoleLabels) -> Vec<Difference> {

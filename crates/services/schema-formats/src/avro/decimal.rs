@@ -61,7 +61,7 @@ pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Ve
 
 /// Returns the digits of the number multiplied by ten to the power of `scale`, without leading zeros.
 fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
-    let no_number = || Invalid(format!("\"{text}\" is no number"));
+    let no_number = || Invalid(format!("\"{text}\" is not a number"));
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let exponent: i16 = exponent.parse().map_err(|_| no_number())?;
@@ -114,8 +114,8 @@ mod tests {
         #[test]
         fn decimal_round_trips(number: i128, scale in 0_usize..45) {
             let text = to_text(&number.to_be_bytes(), scale).expect("short");
-            let bytes = from_text(&text, scale, 60).expect("a number");
-            prop_assert_eq!(sign_extend(&bytes, 16).expect("as short"), number.to_be_bytes());
+            let bytes = from_text(&text, scale, 60).expect("the number should parse");
+            prop_assert_eq!(sign_extend(&bytes, 16).expect("the number should fit in 16 bytes"), number.to_be_bytes());
             let digits: String = text.chars().filter(|c| *c != '.').collect();
             prop_assert_eq!(digits.parse::<i128>().expect("digits"), number);
         }
@@ -133,8 +133,8 @@ mod tests {
     #[test]
     fn out_of_range_decimal_is_rejected() {
         assert!(from_text("1.005", 2, 10).is_err(), "a digit would be lost");
-        assert_eq!(from_text("1.500", 2, 10).expect("zeros are nothing"), [0, 150]);
-        assert!(from_text("100000000", 2, 10).is_err(), "eleven digits");
+        assert_eq!(from_text("1.500", 2, 10).expect("extra trailing zeros should be accepted"), [0, 150]);
+        assert!(from_text("100000000", 2, 10).is_err(), "eleven digits exceed the precision");
         assert!(from_text("1e32000", 2, 10).is_err());
         assert!(["", "-", ".", "1.2.3", "0x1", "NaN", "1e"].iter().all(|text| from_text(text, 2, 10).is_err()));
         assert_eq!(to_text(&[1; BYTES_MAX + 1], 0), None);

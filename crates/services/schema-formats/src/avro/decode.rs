@@ -6,7 +6,8 @@
 use super::{Body, Kind, MAX_DEPTH, Node, Schema, Value};
 use crate::parsing::Invalid;
 
-/// Maximum number of values beyond the input's length in bytes. Zero-size items, such as nulls, cost nothing to claim.
+/// Maximum number of values beyond the input's length in bytes. Without it, a tiny input could declare any number of
+/// zero-size items, such as nulls.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;
 
 pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, Invalid> {
@@ -107,17 +108,19 @@ impl<'a> Decoder<'a> {
     fn index(&mut self, label: &str, count: usize) -> Result<usize, Invalid> {
         let index = self.read_long()?;
         let found = usize::try_from(index).ok().filter(|index| *index < count);
-        found.ok_or_else(|| Invalid(format!("there is no {label} {index}, only {count}")))
+        found.ok_or_else(|| Invalid(format!("{label} index {index} is out of range: there are only {count}")))
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], Invalid> {
         let len = self.read_long()?;
-        self.take(usize::try_from(len).map_err(|_| Invalid(format!("{len} is no length")))?)
+        self.take(usize::try_from(len).map_err(|_| Invalid(format!("invalid length {len}")))?)
     }
 
     fn string(&mut self) -> Result<String, Invalid> {
         let bytes = self.bytes()?;
-        std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| Invalid(format!("a string is no UTF-8: {error}")))
+        std::str::from_utf8(bytes)
+            .map(str::to_owned)
+            .map_err(|error| Invalid(format!("a string is not valid UTF-8: {error}")))
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], Invalid> {
@@ -129,7 +132,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
-        Ok(self.take(N)?.try_into().expect("the slice has the requested length"))
+        Ok(self.take(N)?.try_into().expect("the slice should have the requested length"))
     }
 
     fn int(&mut self) -> Result<i32, Invalid> {

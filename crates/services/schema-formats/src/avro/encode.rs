@@ -116,7 +116,7 @@ impl Encoder<'_> {
             }
             (Body::Enum { symbols, .. }, Json::String(symbol)) => {
                 let index = symbols.iter().position(|known| known == symbol);
-                let index = index.ok_or_else(|| Invalid(format!("{json} is none of {}", symbols.join(", "))))?;
+                let index = index.ok_or_else(|| Invalid(format!("{json} is not one of {}", symbols.join(", "))))?;
                 self.write_long(index as i64);
                 Ok(())
             }

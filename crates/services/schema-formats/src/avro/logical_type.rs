@@ -149,7 +149,7 @@ impl LogicalType {
     /// conversion is needed. A time is truncated to the type's unit, as in every Avro library.
     pub(super) fn parse_human_readable(self, json: &Json) -> Result<Option<Json>, Invalid> {
         let bytes_to_json = |bytes: Vec<u8>| Json::String(bytes.into_iter().map(char::from).collect());
-        let no = |expected: &str| Invalid(format!("{json} is no {expected}"));
+        let no = |expected: &str| Invalid(format!("{json} is not a valid {expected}"));
         Ok(Some(match (self, json) {
             (LogicalType::Decimal { .. }, Json::String(text)) => bytes_to_json(self.decimal(text)?),
             (LogicalType::Decimal { .. }, Json::Number(number)) => {
@@ -182,7 +182,7 @@ impl LogicalType {
                     }
                 };
                 let number = nanos.div_euclid(NANOS_PER_SECOND / i128::from(units_per_second));
-                Json::from(i64::try_from(number).map_err(|_| no("time that this unit can hold"))?)
+                Json::from(i64::try_from(number).map_err(|_| no("time within the range of this unit"))?)
             }
             _ => return Ok(None),
         }))
@@ -214,5 +214,7 @@ fn rescale(value: Value, by: i128, per: i128) -> Result<Value, Invalid> {
     };
     let product = number * by;
     let exact = (product % per == 0).then(|| i64::try_from(product / per).ok()).flatten();
-    exact.map(Value::Long).ok_or_else(|| Invalid(format!("the time {number} does not fit the reader's unit")))
+    exact
+        .map(Value::Long)
+        .ok_or_else(|| Invalid(format!("time value {number} cannot be represented in the reader's unit")))
 }

@@ -22,12 +22,16 @@ pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
     }
     let imported_count = parser.names.len();
     let root = parser.node(&json(text)?, None)?;
-    let names = parser.names.into_iter().map(|named| named.expect("a type is complete once its parent is")).collect();
+    let names = parser
+        .names
+        .into_iter()
+        .map(|named| named.expect("every named type should be complete after parsing"))
+        .collect();
     Ok(Schema { names, imported_count, root })
 }
 
 fn json(text: &str) -> Result<Json, Invalid> {
-    serde_json::from_str(text).map_err(|error| Invalid(format!("the schema is not JSON: {error}")))
+    serde_json::from_str(text).map_err(|error| Invalid(format!("the schema is not valid JSON: {error}")))
 }
 
 #[derive(Default)]

@@ -126,7 +126,7 @@ impl Resolver<'_> {
             let at = |Invalid(reason): Invalid| Invalid(format!("field {}: {reason}", field.name));
             let value = match source {
                 Some(index) => {
-                    let value = values[index].take().expect("each writer field maps to one reader field");
+                    let value = values[index].take().expect("each writer field should map to only one reader field");
                     self.value(&field.node, &written[index].node, value).map_err(at)?
                 }
                 None => self.default(field).map_err(at)?,

@@ -6,13 +6,13 @@ use serde_json::{Value as Json, json};
 
 fn rows(text: &'static str) -> impl Iterator<Item = (String, Json)> {
     text.lines().map(|line| {
-        let json: Json = serde_json::from_str(line).expect("a line is JSON");
-        (json["name"].as_str().expect("a name").to_owned(), json)
+        let json: Json = serde_json::from_str(line).expect("each line should be JSON");
+        (json["name"].as_str().expect("each case should have a name").to_owned(), json)
     })
 }
 
 fn schema(json: &Json) -> Schema {
-    Schema::parse(&json.to_string(), &[]).expect("a schema")
+    Schema::parse(&json.to_string(), &[]).expect("the schema should parse")
 }
 
 fn from_hex(hex: &str) -> Vec<u8> {
@@ -66,7 +66,7 @@ fn compatibility_results_match_confluent_registry() {
     for (name, row) in rows(include_str!("../../testdata/avro-pairs.jsonl")) {
         let found =
             super::find_incompatibilities(&schema(&row["reader"]), &schema(&row["writer"]), RoleLabels::BACKWARD);
-        if found.is_empty() != row["compatible"].as_bool().expect("a verdict") {
+        if found.is_empty() != row["compatible"].as_bool().expect("`compatible` should be a boolean") {
             mismatches.push(format!("{name}: {found:?}"));
         }
     }
@@ -137,7 +137,11 @@ fn logical_types_round_trip_in_human_readable_form() {
         let (schema, bytes) = (schema(&schema_json), from_hex(bytes));
         let read = schema.to_json(&schema.decode(&bytes).expect("data"), JsonForm::HumanReadable);
         assert_eq!(read, readable, "{schema_json}");
-        assert_eq!(schema.encode(&read, JsonForm::HumanReadable).expect("the same data"), bytes, "{schema_json}");
+        assert_eq!(
+            schema.encode(&read, JsonForm::HumanReadable).expect("the decoded value should encode again"),
+            bytes,
+            "{schema_json}"
+        );
     }
 }
 
@@ -149,18 +153,24 @@ fn decimals_are_rescaled_or_rejected() {
     assert_eq!(read(&[0x04, 0xd2], 2, 3), Ok(Value::Bytes(vec![0x30, 0x34])), "12.34 is 12.340");
     assert_eq!(read(&[0x80], 2, 3), Ok(Value::Bytes(vec![0xfb, 0x00])), "-1.28 is -1.280");
     assert_eq!(read(&[0x0a], 1, 0), Ok(Value::Bytes(vec![0x01])), "1.0 is 1");
-    assert!(read(&[0x0b], 1, 0).is_err(), "1.1 is no whole number");
+    assert!(read(&[0x0b], 1, 0).is_err(), "1.1 is not an integer");
 }
 
 #[test]
 fn malicious_input_is_rejected_before_allocating() {
     let list = schema(&json!({"type": "record", "name": "L", "fields": [{"name": "next", "type": ["null", "L"]}]}));
-    assert!(list.decode(&[2; 100_000]).is_err(), "a value of 100,000 levels");
+    assert!(list.decode(&[2; 100_000]).is_err(), "a value nested 100,000 levels deep should be rejected");
     let nulls = schema(&json!({"type": "array", "items": "null"}));
-    assert!(nulls.decode(&[0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0]).is_err(), "more nulls than any memory holds");
+    assert!(
+        nulls.decode(&[0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0]).is_err(),
+        "a huge count of nulls should be rejected"
+    );
     let text = schema(&json!("string"));
-    assert!(text.decode(&[0xfe, 0xff, 0xff, 0xff, 0x0f, b'x']).is_err(), "a length beyond the bytes");
-    assert!(text.decode(&[1, b'x']).is_err(), "a negative length");
+    assert!(
+        text.decode(&[0xfe, 0xff, 0xff, 0xff, 0x0f, b'x']).is_err(),
+        "a length past the end of the input should be rejected"
+    );
+    assert!(text.decode(&[1, b'x']).is_err(), "a negative length should be rejected");
 }
 
 /// A record whose field defaults to the record itself would recurse forever.

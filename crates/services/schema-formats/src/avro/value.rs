@@ -19,7 +19,7 @@ pub enum Value {
     Float(f32),
     /// A 64-bit float.
     Double(f64),
-    /// A `bytes` or `parse_fixed` value.
+    /// A `bytes` or `fixed` value.
     Bytes(Vec<u8>),
     /// A string.
     String(String),
@@ -84,7 +84,7 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: JsonFor
                 };
                 Json::Object(fields.iter().zip(values).map(entry).collect())
             }
-            Body::Enum { .. } | Body::Fixed { .. } => unreachable!("a record value has a record schema"),
+            Body::Enum { .. } | Body::Fixed { .. } => unreachable!("a record value should have a record schema"),
         },
         (Value::Union(branch, inner), Kind::Union(branches)) => {
             let node = &branches[*branch];
@@ -97,7 +97,7 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: JsonFor
             }
         }
         (Value::Array(_) | Value::Map(_) | Value::Record(_) | Value::Union(..), _) => {
-            unreachable!("a value is formatted with the schema that it was read with")
+            unreachable!("a value should be formatted with the schema that it was read with")
         }
     }
 }

@@ -181,7 +181,7 @@ impl<'a> Check<'a> {
         }
         let (reason, description) = match writer {
             Combination::AllOf if reader == Combination::AllOf && new.len() > old.len() => {
-                return self.add("PRODUCT_TYPE_EXTENDED", path, "demands more");
+                return self.add("PRODUCT_TYPE_EXTENDED", path, "has more allOf constraints");
             }
             Combination::Any | Combination::OneOf if new.len() < old.len() => {
                 return self.add("SUM_TYPE_NARROWED", path, "has fewer branches");

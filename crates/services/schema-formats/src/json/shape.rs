@@ -171,7 +171,7 @@ impl Schema {
             anchor => find_anchor(root, anchor),
         };
         json.map(|json| Subschema { document, json })
-            .ok_or_else(|| Invalid(format!("there is nothing at {reference}, which is the target of a $ref")))
+            .ok_or_else(|| Invalid(format!("cannot resolve $ref: {reference} does not exist")))
     }
 
     /// Finds a document by suffix. A `$ref` that was resolved against `$id` ends with the reference's name.
@@ -291,7 +291,7 @@ fn check_types(object: &Map<String, Json>) -> Result<(), Invalid> {
         None => Ok(()),
         Some(Json::Array(names)) if names.iter().all(is_known) => Ok(()),
         Some(name) if is_known(name) => Ok(()),
-        Some(other) => Err(Invalid(format!("there is no type {other}"))),
+        Some(other) => Err(Invalid(format!("unknown type {other}"))),
     }
 }
 

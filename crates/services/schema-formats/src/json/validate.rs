@@ -58,7 +58,7 @@ impl<'a> Validator<'a> {
             return Err(format!("{} is not one of the enum values", path_label(at)));
         }
         if schema.get("const").is_some_and(|one| !json_equal(one, value)) {
-            return Err(format!("{} has to be {}", path_label(at), schema["const"]));
+            return Err(format!("{} must be {}", path_label(at), schema["const"]));
         }
         match value {
             Json::Number(number) => check_number(schema, number.as_f64().unwrap_or_default(), at)?,
@@ -198,7 +198,7 @@ fn check_type(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
         None => Ok(()),
         Some(Json::Array(names)) if names.iter().any(is) => Ok(()),
         Some(name) if is(name) => Ok(()),
-        Some(expected) => Err(format!("{} has to be {expected}", path_label(at))),
+        Some(expected) => Err(format!("{} must be {expected}", path_label(at))),
     }
 }
 
@@ -244,7 +244,7 @@ fn check_required(names: Option<&Json>, object: &Object, at: &str) -> JsonValida
     let mut names = names.and_then(Json::as_array).into_iter().flatten().filter_map(Json::as_str);
     match names.find(|name| !object.contains_key(*name)) {
         None => Ok(()),
-        Some(name) => Err(format!("{} lacks {name}", path_label(at))),
+        Some(name) => Err(format!("{} is missing {name}", path_label(at))),
     }
 }
 

@@ -10,7 +10,7 @@ message B { string x = 1; message C { string y = 1; } message D { string z = 1; 
 /// registry stored.
 #[test]
 fn nested_messages_are_printed_as_in_confluent_registry() {
-    let text = Schema::parse(TWO_MESSAGE_SCHEMA, &[]).expect("a schema").to_proto_text();
+    let text = Schema::parse(TWO_MESSAGE_SCHEMA, &[]).expect("the schema should parse").to_proto_text();
     assert_eq!(Guid::compute(&text, &[], None).to_string(), "1128000d-1988-93e7-9647-0273270c6ddd", "{text}");
 }
 
@@ -28,8 +28,8 @@ fn printing_is_idempotent() {
         }
         extend Ride { optional int32 more = 100; }
         service Rides { rpc Go (stream Ride) returns (Ride); }"#;
-    let schema = Schema::parse(source, &[]).expect("a schema");
-    let again = Schema::parse(&schema.to_proto_text(), &[]).expect("its own text");
+    let schema = Schema::parse(source, &[]).expect("the schema should parse");
+    let again = Schema::parse(&schema.to_proto_text(), &[]).expect("the printed schema should parse");
     assert_eq!(again.to_proto_text(), schema.to_proto_text());
     assert_eq!(again.to_normalized_proto(), schema.to_normalized_proto());
     for part in [
@@ -39,13 +39,13 @@ fn printing_is_idempotent() {
         "map<string, Kind> kinds = 3;",
         "extensions 100 to max;",
     ] {
-        assert!(schema.to_proto_text().contains(part), "{part} is missing in\n{}", schema.to_proto_text());
+        assert!(schema.to_proto_text().contains(part), "{part} is missing from\n{}", schema.to_proto_text());
     }
 }
 
 #[test]
 fn messages_round_trip_through_json_by_index() {
-    let schema = Schema::parse(TWO_MESSAGE_SCHEMA, &[]).expect("a schema");
+    let schema = Schema::parse(TWO_MESSAGE_SCHEMA, &[]).expect("the schema should parse");
     assert_eq!(schema.indexes("B.D"), Some(vec![1, 1]));
     assert_eq!(schema.indexes("E"), None);
     let bytes = schema.encode(&[1, 1], &json!({"z": "a"})).expect("fits");

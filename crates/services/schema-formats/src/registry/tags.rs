@@ -62,7 +62,7 @@ fn set(entity: &mut Map<String, Json>, tags: &[Json], is_added: bool) {
     }
 }
 
-/// Finds the record or field at a path such as `ns.BufferTimeFn.total`.
+/// Finds the record or field at a path such as `ns.Order.total`.
 fn find<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<String, Json>> {
     match json {
         Json::Array(branches) => branches.iter_mut().find_map(|branch| find(branch, space, path)),

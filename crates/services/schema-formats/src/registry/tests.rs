@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use types::Timestamp;
 
 fn rows(text: &'static str) -> impl Iterator<Item = Json> {
-    text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON"))
+    text.lines().map(|line| serde_json::from_str(line).expect("each line should be JSON"))
 }
 
 /// Applies a change. Returns false if it is rejected as incompatible.
@@ -33,7 +33,7 @@ fn register(state: &mut State, subject: &str, kind: &str, text: &str, references
 }
 
 fn set_level(state: &mut State, subject: &str, level: &str) {
-    let config = json!({"compatibility": level}).as_object().cloned().expect("an object");
+    let config = json!({"compatibility": level}).as_object().cloned().expect("the config should be an object");
     assert!(try_apply(state, &Change::SetConfig { subject: Some(subject.to_owned()), config }));
 }
 
@@ -65,18 +65,21 @@ fn records_from_all_clients_decode_with_their_schema() {
     };
     for row in rows(include_str!("../../testdata/wire.jsonl")) {
         let mut state = State::default();
-        let (kind, text) = (row["kind"].as_str().expect("a kind"), row["schema"].as_str().expect("a schema"));
+        let (kind, text) = (
+            row["kind"].as_str().expect("`kind` should be a string"),
+            row["schema"].as_str().expect("`schema` should be a string"),
+        );
         assert!(register(&mut state, "rides-value", kind, text, &Json::Null));
         let (mut value, mut header) = (from_hex(&row["value"]), from_hex(&row["header"]));
         // The original registries assigned different IDs, and stored different attributes for some schemas.
         if let Some(guid) = header.get_mut(1..17) {
-            let version = state.schema_by_id(1, None).expect("it was registered");
+            let version = state.schema_by_id(1, None).expect("the schema should be registered");
             guid.copy_from_slice(&version.guid.0.to_be_bytes());
         } else if !row["data"].is_null() {
             value[1..5].copy_from_slice(&1_i32.to_be_bytes());
         }
         let header = Some(&header[..]).filter(|header| !header.is_empty());
-        let named = Reader::new(state).split_schema_and_payload(&value, header).expect("the schema is there");
+        let named = Reader::new(state).split_schema_and_payload(&value, header).expect("the schema should be found");
         let read = named.and_then(|(schema, data)| schema.decode(&data, JsonForm::HumanReadable).ok());
         assert_eq!(read.unwrap_or_default(), row["data"], "{row}");
     }
@@ -97,7 +100,10 @@ fn compatibility_levels_match_confluent_registry() {
                     if index + 1 == versions.len() {
                         set_level(&mut state, "s", mode);
                     }
-                    let (kind, text) = (row["type"].as_str().expect("a type"), version.as_str().expect("a text"));
+                    let (kind, text) = (
+                        row["type"].as_str().expect("`type` should be a string"),
+                        version.as_str().expect("the schema text should be a string"),
+                    );
                     passed = register(&mut state, "s", kind, text, &row["refs"][index]);
                 }
                 if passed != expected {
@@ -127,14 +133,15 @@ fn json_and_protobuf_error_types_match_confluent_registry() {
             &mut state,
             &Change::Register { subject: "s".to_owned(), schema: new(&row["old"]), normalize: false },
         );
-        let conflict = state.test_compatibility("s", None, &new(&row["new"]), false).expect("both are schemas");
+        let conflict =
+            state.test_compatibility("s", None, &new(&row["new"]), false).expect("both schemas should parse");
         let reasons = conflict.map(|conflict| conflict.messages()).unwrap_or_default();
         let is_right = match row["reason"].as_str() {
             None => reasons.is_empty(),
             Some(reason) => reasons.iter().any(|text| text.contains(reason)),
         };
         if !is_right {
-            mismatches.push(format!("{}: wanted {}, got {reasons:?}", row["name"], row["reason"]));
+            mismatches.push(format!("{}: expected {}, got {reasons:?}", row["name"], row["reason"]));
         }
     }
     assert!(mismatches.is_empty(), "{mismatches:#?}");

@@ -107,7 +107,7 @@ pub(super) fn json(version: &Version, include_timestamp: bool) -> Json {
 }
 
 fn to_json_value(response: &VersionResponse<'_>) -> Json {
-    serde_json::to_value(response).expect("the names of its parts are text, and so are they")
+    serde_json::to_value(response).expect("a version response should serialize to JSON")
 }
 
 /// A schema, with each context that has it and its ID there.
@@ -214,7 +214,7 @@ impl State {
             omitted_fields,
             include_timestamp: true,
         };
-        Ok(serde_json::to_string(&response).expect("the names of its parts are text, and so are they"))
+        Ok(serde_json::to_string(&response).expect("a version response should serialize to JSON"))
     }
 
     /// Returns a version's text in `format`, or the stored text if the format does not apply to its schema type.

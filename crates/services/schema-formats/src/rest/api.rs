@@ -27,7 +27,7 @@ const fn endpoint(method: &'static str, path: &'static str, summary: &'static st
 }
 
 /// All endpoints. Every path except that of a context itself is also served under `/contexts/{context}`.
-#[rustfmt::skip] // one line a call
+#[rustfmt::skip] // one endpoint per line
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/", "Checks that the registry is running").response("Anything", TYPES),
     endpoint("GET", "/subjects", "Lists subjects").query(SUBJECT_LIST_PARAMS).response("Names", TYPES),

@@ -91,7 +91,8 @@ struct AuthorizationTarget<'a> {
     context: Option<&'a str>,
 }
 
-/// Calls `needed` with the path below the context. A request that is not served needs no permission: it gets an error.
+/// Calls `needed` with the path below the context. A request for an unknown endpoint needs no permission, because it
+/// only gets an error.
 fn route(
     state: &State,
     request: &Request<'_>,
@@ -212,7 +213,7 @@ mod tests {
         r#"{"schema": "\"Id\"", "references": [{"name": "Id", "subject": "ids", "version": 1}]}"#;
 
     fn request<'a>(line: &'a str, body: &'a str) -> Request<'a> {
-        let (method, address) = line.split_once(' ').expect("a method and an address");
+        let (method, address) = line.split_once(' ').expect("the line should have a method and a path");
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
         Request { method, path, query, body: body.as_bytes(), ..Request::default() }
     }
@@ -230,7 +231,7 @@ mod tests {
             ("PUT /mode/moved-value", r#"{"mode": "IMPORT"}"#),
         ] {
             let RouteOutcome::Change(change, _) = respond(&state, "", &request(line, body)) else { panic!("{line}") };
-            for record in state.plan_change(&change).expect("the change is valid").records {
+            for record in state.plan_change(&change).expect("the change should be valid").records {
                 state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             }
         }

@@ -19,9 +19,9 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// The query string.
     pub query: &'a str,
-    /// `ContentModel-Type`.
+    /// The `Content-Type` header.
     pub content_type: Option<&'a str>,
-    /// `Accept`.
+    /// The `Accept` header.
     pub accept: Option<&'a str>,
     /// The body.
     pub body: &'a [u8],
@@ -32,7 +32,7 @@ pub struct Request<'a> {
 pub struct Response {
     /// The HTTP status.
     pub status: u16,
-    /// `ContentModel-Type`.
+    /// The `Content-Type` header.
     pub content_type: Option<&'static str>,
     /// The body.
     pub body: String,
@@ -108,9 +108,10 @@ impl<'a> ParsedRequest<'a> {
     pub(super) fn number_param(&self, name: &str) -> Result<Option<usize>, RegistryError> {
         match self.query(name) {
             None | Some("-1") => Ok(None),
-            Some(text) => {
-                text.parse().map(Some).map_err(|_| RegistryError::new(400, format!("{name} is no number: {text}")))
-            }
+            Some(text) => text
+                .parse()
+                .map(Some)
+                .map_err(|_| RegistryError::new(400, format!("{name} must be a number, not {text}"))),
         }
     }
 
@@ -120,13 +121,13 @@ impl<'a> ParsedRequest<'a> {
             return Err(RegistryError::new(422, format!("{description}: the body must not be null (was null)")));
         }
         serde_json::from_slice(self.body)
-            .map_err(|error| RegistryError::new(400, format!("the body is not JSON: {error}")))
+            .map_err(|error| RegistryError::new(400, format!("the request body is not valid JSON: {error}")))
     }
 
     pub(super) fn object(&self, description: &str) -> Result<Map<String, Json>, RegistryError> {
         match self.body(description)? {
             Json::Object(object) => Ok(object),
-            other => Err(RegistryError::new(400, format!("the body is no JSON object: {other}"))),
+            other => Err(RegistryError::new(400, format!("the request body must be a JSON object, not {other}"))),
         }
     }
 }

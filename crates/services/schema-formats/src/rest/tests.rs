@@ -51,33 +51,38 @@ fn replay_session(story: &'static str, topic: &'static str) {
     let mut registry = Registry::default();
     let mut mismatches = Vec::new();
     for line in story.lines() {
-        let call: Json = serde_json::from_str(line).expect("a line is JSON");
+        let call: Json = serde_json::from_str(line).expect("each line should be JSON");
         let body = match &call["body"] {
             Json::Null => String::new(),
             Json::String(text) => text.clone(),
             json => json.to_string(),
         };
-        let address = call["path"].as_str().expect("a path");
+        let address = call["path"].as_str().expect("`path` should be a string");
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
         let header = |name: &str| call["headers"][name].as_str();
         let content_type = header("Content_Type").or(Some(super::CONTENT_TYPE));
-        let method = call["method"].as_str().expect("a method");
+        let method = call["method"].as_str().expect("`method` should be a string");
         let request = Request { method, path, query, content_type, accept: header("Accept"), body: body.as_bytes() };
         let response = registry.send(&request);
         let actual = serde_json::from_str(&response.body).unwrap_or(Json::from(response.body));
         let got = json!([response.status, response.content_type, normalize_response(&actual)]);
         let expected = json!([call["status"], call["type"], normalize_response(&call["answer"])]);
         if got != expected {
-            mismatches.push(format!("{} ({method} {address})\n  wanted {expected}\n  got    {got}", call["name"]));
+            mismatches.push(format!("{} ({method} {address})\n  expected {expected}\n  got      {got}", call["name"]));
         }
     }
-    assert!(mismatches.is_empty(), "{} calls are answered otherwise:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} responses differ from the recording:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
     let is_compared = |record: &(String, Option<String>)| !record.0.contains("ASSOC") || record.1.is_none();
     let written: Vec<_> =
         registry.written_records.into_iter().map(|record| (record.key, record.value)).filter(is_compared).collect();
     let line = |line: &str| -> (String, Option<String>) {
-        let json: Json = serde_json::from_str(line).expect("a line is JSON");
-        (json["key"].as_str().expect("a key").to_owned(), json["value"].as_str().map(str::to_owned))
+        let json: Json = serde_json::from_str(line).expect("each line should be JSON");
+        (json["key"].as_str().expect("`key` should be a string").to_owned(), json["value"].as_str().map(str::to_owned))
     };
     let expected: Vec<_> = topic.lines().map(line).filter(is_compared).collect();
     for (written, expected) in written.iter().zip(&expected) {

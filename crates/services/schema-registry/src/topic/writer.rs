@@ -117,7 +117,7 @@ impl Writer {
 
     /// Writes records in one transaction and returns the last offset.
     async fn write(&mut self, records: &[Record], replies: &[ChangeResult]) -> Result<i64, Error> {
-        let producer = self.producer.as_ref().expect("the producer was initialized at takeover");
+        let producer = self.producer.as_ref().expect("the producer should be initialized before writing");
         producer.begin_transaction()?;
         let mut last = None;
         for record in records {
@@ -131,7 +131,7 @@ impl Writer {
             last = Some(producer.send(TOPIC, &record).await?);
         }
         producer.flush().await?;
-        let last = last.expect("there are records").wait().await?.offset;
+        let last = last.expect("there should be at least one record").wait().await?.offset;
         self.in_doubt_commit = Some((last, replies.to_vec()));
         producer.commit().await?;
         Ok(last)
@@ -155,7 +155,10 @@ fn plan_changes(mut state: State, changes: &[Change]) -> (Vec<Record>, Vec<Chang
     (records, replies)
 }
 
-#[expect(clippy::disallowed_methods, reason = "the registry is an edge: records carry the time of their writing")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the registry is not simulated; records carry the wall-clock time of the write"
+)]
 fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
@@ -170,10 +173,10 @@ mod tests {
     #[test]
     fn no_change_is_lost_between_two_transactions() {
         let (sender, mut queue) = mpsc::channel(1000);
-        (1..250).for_each(|number| sender.try_send(number).expect("there is room"));
+        (1..250).for_each(|number| sender.try_send(number).expect("the queue should have capacity"));
         let first = drain_batch(0, &mut queue);
         assert_eq!(first, (0..MAX_CHANGES_PER_TXN).collect::<Vec<_>>());
-        let next = queue.try_recv().expect("there are more");
+        let next = queue.try_recv().expect("more changes should be queued");
         assert_eq!(drain_batch(next, &mut queue), (MAX_CHANGES_PER_TXN..2 * MAX_CHANGES_PER_TXN).collect::<Vec<_>>());
     }
 }

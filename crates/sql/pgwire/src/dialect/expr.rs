@@ -98,7 +98,7 @@ impl Compiler<'_> {
             Expr::Identifier(ident) => self.column(None, &normalize_ident(ident), scope),
             Expr::CompoundIdentifier(path) => match &path[..] {
                 [.., table, name] => self.column(Some(&normalize_ident(table)), &normalize_ident(name), scope),
-                _ => unsupported("a name is missing"),
+                _ => unsupported("incomplete qualified name"),
             },
             Expr::Value(value) => match &value.value {
                 Value::Placeholder(name) => self.compile_parameter(name),
@@ -241,7 +241,7 @@ impl Compiler<'_> {
                     parts.into_iter().flatten().map(|part| self.expr(part, scope)).collect::<Result<_>>()?;
                 compile_scalar_call(name, arguments)
             }
-            other => unsupported(format!("this is not there: {other}")),
+            other => unsupported(format!("unsupported expression: {other}")),
         }
     }
 
@@ -265,7 +265,7 @@ impl Compiler<'_> {
                 return Ok(CompiledExpr::new(scope.columns[index].ty, move |env| {
                     let mut env = env;
                     for _ in 0..depth {
-                        env = env.outer.expect("a subquery has an outer row");
+                        env = env.outer.expect("a subquery should have an outer row");
                     }
                     Ok(env.row[index].clone())
                 }));
@@ -300,7 +300,7 @@ impl Compiler<'_> {
                     None => Ok(CompiledExpr::new(ty, move |env| eval_arithmetic("-", &zero, &value.value(env)?, ty))),
                 }
             }
-            other => unsupported(format!("there is no operator {other}")),
+            other => unsupported(format!("unsupported operator {other}")),
         }
     }
 
@@ -539,7 +539,7 @@ impl Compiler<'_> {
                 };
                 Ok(CompiledExpr { is_set, ..CompiledExpr::new(ty, run) })
             }
-            other => unsupported(format!("this is not there: {other}")),
+            other => unsupported(format!("unsupported expression: {other}")),
         }
     }
 
@@ -570,7 +570,7 @@ fn literal(value: &Value) -> Result<CompiledExpr> {
             Err(_) => match Datum::parse_numeric(text).or_else(|| text.parse().ok().map(Datum::Float)) {
                 Some(number @ Datum::Float(_)) => CompiledExpr::constant(PgType::FLOAT8, number),
                 Some(number) => CompiledExpr::constant(PgType::NUMERIC, number),
-                None => return reject("22003", format!("{text} is too large")),
+                None => return reject("22003", format!("number {text} is out of range")),
             },
         },
         Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) | Value::NationalStringLiteral(text) => {
@@ -580,6 +580,6 @@ fn literal(value: &Value) -> Result<CompiledExpr> {
         Value::Boolean(value) => CompiledExpr::constant(PgType::BOOL, Datum::Bool(*value)),
         Value::Null => CompiledExpr::constant(PgType::UNKNOWN, Datum::Null),
         Value::Placeholder(name) => return reject("42P02", format!("there is no parameter {name}")),
-        other => return unsupported(format!("{other} is not there")),
+        other => return unsupported(format!("unsupported literal: {other}")),
     })
 }

@@ -669,7 +669,8 @@ mod tests {
     #[test]
     fn strings_are_escaped_as_valid_json() {
         let text = "a \"quote\", a \\, a tab\t and a bell\u{7}";
-        let read: String = serde_json::from_str(&json(&Datum::Text(text.into()))).expect("it is JSON");
+        let read: String =
+            serde_json::from_str(&json(&Datum::Text(text.into()))).expect("the output should be valid JSON");
         assert_eq!(read, text);
     }
 }

@@ -122,7 +122,7 @@ impl Compiler<'_> {
             Some(JoinOperator::Left(on) | JoinOperator::LeftOuter(on)) => (true, false, on),
             Some(JoinOperator::Right(on) | JoinOperator::RightOuter(on)) => (false, true, on),
             Some(JoinOperator::FullOuter(on)) => (true, true, on),
-            Some(other) => return unsupported(format!("this join is not there: {other:?}")),
+            Some(other) => return unsupported(format!("unsupported join type: {other:?}")),
         };
         let around = Scope::new(&left.columns, outer);
         let pushed = if join_operator.is_none() { tests } else { &[] };

@@ -6,7 +6,7 @@ use crate::types::PgType;
 use regex::RegexBuilder;
 use std::cmp::Ordering;
 
-/// The scale of a `parse_numeric` division result.
+/// The scale of a `numeric` division result.
 const QUOTIENT_SCALE: u32 = 16;
 
 /// Returns the result type of an arithmetic operator.
@@ -105,7 +105,7 @@ pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) 
         return result.map_or_else(out_of_range, |(unscaled, scale)| Ok(Datum::Numeric(unscaled, scale)));
     }
     let (Some(x), Some(y)) = (a.as_float(), b.as_float()) else {
-        return reject("42883", format!("{} {operator} {} means nothing", a.to_text(), b.to_text()));
+        return reject("42883", format!("unsupported operation: {} {operator} {}", a.to_text(), b.to_text()));
     };
     Ok(Datum::Float(match operator {
         "+" => x + y,
@@ -114,7 +114,7 @@ pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) 
         "/" => x / y,
         "%" => x % y,
         "^" => x.powf(y),
-        _ => return reject("42883", format!("there is no operator {operator} for these types")),
+        _ => return reject("42883", format!("operator {operator} does not exist for these types")),
     }))
 }
 
@@ -165,7 +165,7 @@ pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
         }
         "@>" | "<@" | "&&" => {
             let (Datum::Array(a), Datum::Array(b)) = (a, b) else {
-                return reject("42883", format!("{operator} compares arrays"));
+                return reject("42883", format!("operator {operator} requires array operands"));
             };
             match operator {
                 "@>" => b.iter().all(|item| a.contains(item)),
@@ -173,7 +173,7 @@ pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
                 _ => a.iter().any(|item| b.contains(item)),
             }
         }
-        _ => return reject("42883", format!("there is no operator {operator}")),
+        _ => return reject("42883", format!("unsupported operator {operator}")),
     };
     Ok(Datum::Bool(is))
 }

@@ -109,7 +109,7 @@ impl<'c> Compiler<'c> {
     fn compile_ordered_query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<Node> {
         let by: &[OrderByExpr] = match query.order_by.as_ref().map(|order| &order.kind) {
             Some(OrderByKind::Expressions(by)) => by,
-            Some(OrderByKind::All(_)) => return unsupported("ORDER BY names columns"),
+            Some(OrderByKind::All(_)) => return unsupported("ORDER BY ALL is not supported; list the columns"),
             None => &[],
         };
         let directions: Vec<(bool, Option<bool>)> = by
@@ -213,7 +213,7 @@ impl<'c> Compiler<'c> {
         let plain = Scope::new(&from.columns, outer);
         let tests = tests.into_iter().map(|test| self.expr(test, &plain)).collect::<Result<Vec<CompiledExpr>>>()?;
         let GroupByExpr::Expressions(group_by, _) = &select.group_by else {
-            return unsupported("GROUP BY names columns");
+            return unsupported("GROUP BY ALL is not supported; list the columns");
         };
         let items = expand_select_list(&select.projection, &from.columns)?;
         let windows = std::mem::take(&mut self.windows);
@@ -276,7 +276,7 @@ fn is_row_preserving(select: &Select) -> bool {
     is_one && is_free && !has_calls && matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
 }
 
-/// Splits a condition into its `PREC_AND` terms.
+/// Splits a condition into its `AND` terms.
 fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     match test {
         Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
@@ -310,7 +310,7 @@ fn expand_select_list(items: &[SelectItem], columns: &[ScopeColumn]) -> Result<V
             }
             SelectItem::ExprWithAlias { expr, alias } => found.push((normalize_ident(alias), expr.clone())),
             SelectItem::UnnamedExpr(expr) => found.push((super::names::default_column_name(expr), expr.clone())),
-            other => return unsupported(format!("{other} is not there")),
+            other => return unsupported(format!("unsupported select item: {other}")),
         }
         if found.len() > COLUMNS_MAX {
             return reject("54011", format!("a query can return at most {COLUMNS_MAX} columns"));
@@ -413,7 +413,7 @@ impl SelectSteps {
                 groups.push(Vec::new());
                 last = Some(key);
             }
-            groups.last_mut().expect("a group was just added").push(row);
+            groups.last_mut().expect("there should be at least one group").push(row);
         }
         Ok(groups)
     }
@@ -430,7 +430,7 @@ impl SelectSteps {
             self.keys.iter().map(key).collect::<Result<Vec<Datum>>>()
         };
         if output.len() > ROWS_MAX {
-            return reject("54000", "there are more than 5,000,000 rows; add a condition");
+            return reject("54000", "the query produces more than 5,000,000 rows; add a condition");
         }
         if !self.codes.iter().any(|code| code.is_set) {
             let keys = keys(&row)?;

@@ -94,7 +94,7 @@ impl Expression {
         }
     }
 
-    /// Returns the first subquery expression. A subquery in the left operand of `INBOUND_RULE` comes before that `INBOUND_RULE`.
+    /// Returns the first subquery expression. A subquery in the left operand of `IN` comes before that `IN`.
     pub(crate) fn first_subquery(&mut self) -> Option<&mut Expression> {
         let is_first = self.as_subquery().is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
         if is_first {

@@ -14,7 +14,7 @@ impl Compiler<'_> {
         };
         let Some(found) = fields.iter().position(|(known, _)| known == name) else {
             let known: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
-            return reject(at, format!("there is no field {name}; there are {}", known.join(", ")));
+            return reject(at, format!("unknown field {name}; available: {}", known.join(", ")));
         };
         let ty = fields[found].1.clone();
         Ok((ExprKind::Field(Box::new(a), found), ty))
@@ -44,7 +44,7 @@ impl Compiler<'_> {
                 for (name, value) in fields {
                     let value = self.compile(value)?;
                     if names.iter().any(|(known, _)| known == name) {
-                        return reject(at, format!("the field {name} is there twice"));
+                        return reject(at, format!("duplicate field {name}"));
                     }
                     names.push((name.clone(), value.ty.clone()));
                     values.push(value);
@@ -115,7 +115,10 @@ impl Compiler<'_> {
                 *item = cast_to(item.clone(), &Type::String);
             }
             let Some(common) = ty.common_supertype(&item.ty) else {
-                return reject(written.pos, format!("this is {} and another is {ty}; CAST one of them", item.ty));
+                return reject(
+                    written.pos,
+                    format!("type mismatch: this value is {}, but another is {ty}; CAST one of them", item.ty),
+                );
             };
             ty = common;
         }
@@ -128,7 +131,7 @@ impl Compiler<'_> {
                         ty = ty.common_supertype(&number.ty).unwrap_or(ty);
                         *item = number;
                     }
-                    None => return reject(written.pos, format!("'{text}' is no {ty}")),
+                    None => return reject(written.pos, format!("'{text}' is not a valid {ty}")),
                 },
                 Type::String => {}
                 _ => *item = self.literal(written.pos, text, &ty)?,

@@ -47,14 +47,20 @@ impl Compiler<'_> {
                     let Some(common) = body.ty.common_supertype(&start.ty) else {
                         return reject(
                             rest[1].pos,
-                            format!("this is {} and has to be {} as the start", body.ty, start.ty),
+                            format!(
+                                "the lambda returns {}, but must return {} to match the initial value",
+                                body.ty, start.ty
+                            ),
                         );
                     };
                     start = Expr { kind: ExprKind::Cast(Box::new(start)), ty: common.clone() };
                     let with_start: Vec<Type> = [vec![common.clone()], with_start[1..].to_vec()].concat();
                     body = self.compile_lambda(&rest[1], &with_start)?;
                     if body.ty != common {
-                        return reject(rest[1].pos, format!("this is {} and has to be {common}", body.ty));
+                        return reject(
+                            rest[1].pos,
+                            format!("the lambda returns {}, but must return {common}", body.ty),
+                        );
                     }
                 }
                 let ty = start.ty.clone();
@@ -83,7 +89,7 @@ impl Compiler<'_> {
 
     fn compile_lambda(&mut self, written: &Expression, parameters: &[Type]) -> Result<Expr> {
         let Written::Lambda { names, body } = &written.kind else {
-            return reject(written.pos, "a lambda has to stand here: x => x + 1");
+            return reject(written.pos, "expected a lambda, such as x => x + 1");
         };
         if names.len() != parameters.len() {
             let (found, expected) = (names.len(), parameters.len());

@@ -202,7 +202,7 @@ fn values_by_field<'a>(cells: &[NamedValue<'a>], fields: &[Field]) -> Result<Vec
             Some(at) => found[at] = Some(*cell),
             None if value.is_null() => {}
             None => {
-                return Err(format!("there is no field {name}; register a version of the schema that has it").into());
+                return Err(format!("the schema has no field {name}; register a version that has it").into());
             }
         }
     }

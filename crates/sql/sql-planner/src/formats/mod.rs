@@ -98,7 +98,7 @@ impl Format {
                 Some(known) => Format::WithSchema(known),
                 None => {
                     let known = format!("JSON, DELIMITED, KAFKA, {} or NONE", SCHEMA_FORMATS.join(", "));
-                    return reject(at, format!("there is no format {other}; use {known}"));
+                    return reject(at, format!("unknown format {other}; use {known}"));
                 }
             },
         })
@@ -190,7 +190,12 @@ impl Layout {
         }
         let columns: Vec<String> = self.columns.iter().map(|(name, ty)| format!("{name} {ty}")).collect();
         let (name, columns) = (self.format.name(), columns.join(", "));
-        reject(at, format!("{name} has no place for a name or type in ({columns}); rename or CAST it, or write JSON"))
+        reject(
+            at,
+            format!(
+                "{name} cannot represent a column name or type in ({columns}); rename or CAST the column, or use JSON"
+            ),
+        )
     }
 
     /// Checks that the format can represent the columns.
@@ -293,7 +298,7 @@ impl Layout {
             return Ok(self.encode(values));
         };
         let in_subject = |reason: String| {
-            format!("a record cannot be written with the schema of subject {}: {reason}", schemas.subject)
+            format!("failed to serialize a record with the schema of subject {}: {reason}", schemas.subject)
         };
         let target = schemas.target().map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {

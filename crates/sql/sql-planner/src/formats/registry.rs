@@ -79,7 +79,7 @@ impl Registry {
 
     /// Returns the codec for schema `id`. For Protobuf, `options` can select a message; the default is the first.
     fn codec_for_id(&self, id: i32, options: &SchemaOptions) -> Result<Arc<Codec>, FormatError> {
-        let unknown = || format!("the registry has no schema with the id {id}; `thalweg schema list` shows the ids");
+        let unknown = || format!("schema ID {id} is not in the registry; run `thalweg schema list` to see the IDs");
         let schema = self.schemas.schema_by_id(id)?.ok_or_else(unknown)?;
         let message = match (&*schema, &options.full_name) {
             (Schema::Protobuf(schema), Some(name)) => {
@@ -167,7 +167,7 @@ impl TopicSchemas {
 
     fn find_target(&self) -> Result<WriteCodec, FormatError> {
         let Some(registry) = &self.registry else {
-            let derived = self.derived_schema.as_ref().ok_or("Protobuf cannot express these columns")?;
+            let derived = self.derived_schema.as_ref().ok_or("Protobuf cannot represent these columns")?;
             let schema = Schema::parse(derived.kind, &derived.text, &[]).map_err(|invalid| invalid.to_string())?;
             return Ok(WriteCodec { codec: Arc::new(Codec::new(Arc::new(schema), vec![0])?), prefix: Vec::new() });
         };

@@ -58,12 +58,12 @@ impl SchemaShape {
             Schema::Avro(schema) => avro::shape(&parsed(schema.to_resolved_text())?, &mut walk),
             Schema::Json(schema) => json::shape(&parsed(schema.to_json_text())?, &mut walk),
             Schema::Protobuf(schema) => {
-                let found = schema.message(message).ok_or("the schema has no such message")?;
+                let found = schema.message(message).ok_or("the schema does not define the requested message")?;
                 protobuf::record(&found, &mut walk)
             }
         };
         if walk.node_count > MAX_NODES {
-            Err(format!("the schema has more than {MAX_NODES} parts").into())
+            Err(format!("the schema expands to more than {MAX_NODES} nodes").into())
         } else {
             Ok(shape)
         }

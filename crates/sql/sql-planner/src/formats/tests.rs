@@ -12,7 +12,7 @@ fn catalog(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
     for (subject, text) in schemas {
         let schema =
             SchemaToRegister { subject: (*subject).to_owned(), kind: SchemaType::Avro, text: (*text).to_owned() };
-        registry.register(&schema, None).expect("a schema");
+        registry.register(&schema, None).expect("the schema should register");
     }
     (Catalog::new(|| 0).with_schemas(registry.clone()), registry)
 }
@@ -32,13 +32,13 @@ fn avro_decimal_uses_schema_scale() {
     let (mut catalog, _) = catalog(&[("r-value", FARE_SCHEMA)]);
     run(&mut catalog, "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
     let StatementOutcome::Transient(select_query) = run(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5") else {
-        panic!("a query")
+        panic!("expected a transient query")
     };
-    let mut driver = TestDriver::new(&select_query.topology().expect("a topology"));
+    let mut driver = TestDriver::new(&select_query.topology().expect("the topology should build"));
     driver.pipe_record("r", TestRecord { value: Some(FARE_12_50.to_vec()), ..TestRecord::default() }).expect("read");
     assert_eq!(driver.read_records(crate::TransientQuery::TOPIC).len(), 1);
     let StatementOutcome::Insert(written) = run(&mut catalog, "INSERT INTO r VALUES (12.5)") else {
-        panic!("a record")
+        panic!("expected an inserted record")
     };
     assert_eq!(written.value.as_deref(), Some(&FARE_12_50[..]));
 }
@@ -48,9 +48,11 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
     let (mut catalog, registry) = catalog(&[]);
     let columns = "d DECIMAL(4, 2), day DATE, t TIME, ts TIMESTAMP";
     run(&mut catalog, &format!("CREATE STREAM p ({columns}) WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')"));
-    registry.register_if_absent(catalog.source("P").expect("declared")).expect("a schema");
+    registry.register_if_absent(catalog.source("P").expect("declared")).expect("the schema should register");
     let insert = "INSERT INTO p VALUES (12.5, '1970-02-03', '04:05:06', '1970-01-01T00:00:07')";
-    let StatementOutcome::Insert(InsertedRecord { value, .. }) = run(&mut catalog, insert) else { panic!("a record") };
+    let StatementOutcome::Insert(InsertedRecord { value, .. }) = run(&mut catalog, insert) else {
+        panic!("expected an inserted record")
+    };
     let expected: [&[u8]; 5] = [
         &[0, 0, 0, 0, 1, 0],
         &[0x0a, 8, 0x0a, 2, 0x04, 0xe2, 0x10, 4, 0x18, 2],
@@ -63,18 +65,22 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
     assert_eq!(catalog.source("AGAIN").expect("declared").schema(), catalog.source("P").expect("declared").schema());
     // Key fields also become columns for an undeclared topic, because a stored declaration cannot express anything
     // else.
-    catalog.infer_stream("GUESSED", "p", &[(value.as_deref(), value.as_deref())]).expect("the registry answers");
+    catalog
+        .infer_stream("GUESSED", "p", &[(value.as_deref(), value.as_deref())])
+        .expect("the registry lookup should succeed");
     assert!(catalog.source("GUESSED").expect("guessed").schema().starts_with("`D` DECIMAL(4, 2) KEY, `DAY` DATE KEY"));
 }
 
 #[test]
 fn undeclared_topic_infers_columns_from_schemas() {
     let (mut catalog, _) = catalog(&[("r-value", FARE_SCHEMA), ("r-key", "\"int\"")]);
-    catalog.infer_stream("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&FARE_12_50))]).expect("the registry answers");
+    catalog
+        .infer_stream("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&FARE_12_50))])
+        .expect("the registry lookup should succeed");
     assert_eq!(catalog.source("R").expect("guessed").schema(), "`KEY` INTEGER KEY, `FARE` DECIMAL(8, 2)");
     // A stream derived from it also uses Avro.
     run(&mut catalog, "CREATE STREAM dear AS SELECT * FROM r WHERE fare > 100");
-    let written = catalog.source("DEAR").expect("made").writer_schemas().last().expect("a schema");
+    let written = catalog.source("DEAR").expect("made").writer_schemas().last().expect("the schema should register");
     assert_eq!((written.subject.as_str(), written.kind), ("DEAR-value", SchemaType::Avro));
 }
 
@@ -84,7 +90,7 @@ fn schema_registered_later_adds_no_columns_to_declaration() {
     let (mut before, _) = catalog(&[]);
     run(&mut before, "CREATE STREAM r (n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'AVRO')");
     let (mut later, _) = catalog(&[("r-key", "\"int\"")]);
-    later.restore(&before.source("R").expect("declared").declaration()).expect("the same stream");
+    later.restore(&before.source("R").expect("declared").declaration()).expect("the declaration should restore");
     assert_eq!(later.source("R").expect("restored").schema(), "`N` INTEGER");
 }
 
@@ -99,14 +105,16 @@ fn schema_based_keys_are_compared_by_value() {
     assert_eq!(table.canonical_key(&keys[0]), table.canonical_key(&keys[1]));
     assert_eq!(table.canonical_key(b"7"), None);
     let statement = "CREATE TABLE sums AS SELECT id, SUM(n) AS n FROM t GROUP BY id";
-    let StatementOutcome::Persistent(query) = run(&mut catalog, statement) else { panic!("a query") };
-    registry.register_if_absent(&query.into).expect("a schema");
-    let mut driver = TestDriver::new(&query.topology("app").expect("a topology"));
+    let StatementOutcome::Persistent(query) = run(&mut catalog, statement) else {
+        panic!("expected a persistent query")
+    };
+    registry.register_if_absent(&query.into).expect("the schema should register");
+    let mut driver = TestDriver::new(&query.topology("app").expect("the topology should build"));
     for key in keys {
         let record = TestRecord { key: Some(key), value: Some(br#"{"N":2}"#.to_vec()), ..TestRecord::default() };
         driver.pipe_record("t", record).expect("read");
     }
-    let last = driver.read_records("SUMS").pop().expect("a result");
+    let last = driver.read_records("SUMS").pop().expect("the query should write a result");
     // Both keys are the same, so the second row has replaced the first.
     assert_eq!((last.key, last.value), (Some(vec![0, 0, 0, 0, 3, 14]), Some(br#"{"N":2}"#.to_vec())));
 }
@@ -119,9 +127,15 @@ fn table_with_schema_based_keys_is_repartitioned_for_join() {
     run(&mut catalog, "CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', FORMAT = 'AVRO')");
     run(&mut catalog, "CREATE STREAM s (id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')");
     let statement = "CREATE STREAM o AS SELECT s.id, n FROM s JOIN t ON s.id = t.id";
-    let StatementOutcome::Persistent(query) = run(&mut catalog, statement) else { panic!("a query") };
-    let topology = query.topology("app").expect("a topology");
-    let join = topology.subtopologies().into_iter().find(|part| !part.stores.is_empty()).expect("the table's store");
+    let StatementOutcome::Persistent(query) = run(&mut catalog, statement) else {
+        panic!("expected a persistent query")
+    };
+    let topology = query.topology("app").expect("the topology should build");
+    let join = topology
+        .subtopologies()
+        .into_iter()
+        .find(|part| !part.stores.is_empty())
+        .expect("a subtopology should have the table's store");
     assert!(join.sources.iter().all(|topic| topology.is_internal(*topic)), "{topology}");
 }
 
@@ -147,9 +161,9 @@ fn unreachable_registry_stops_query() {
     let mut catalog = Catalog::new(|| 0).with_schemas(Arc::new(UnreachableRegistry));
     run(&mut catalog, "CREATE STREAM r (fare DOUBLE) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
     let StatementOutcome::Persistent(query) = run(&mut catalog, "CREATE STREAM o AS SELECT * FROM r") else {
-        panic!("a query")
+        panic!("expected a persistent query")
     };
-    let mut driver = TestDriver::new(&query.topology("app").expect("a topology"));
+    let mut driver = TestDriver::new(&query.topology("app").expect("the topology should build"));
     let piped = driver.pipe_record("r", TestRecord { value: Some(FARE_12_50.to_vec()), ..TestRecord::default() });
     assert!(piped.is_err_and(|error| error.to_string().contains("no answer")));
 }
@@ -163,5 +177,5 @@ fn exponentially_expanding_schema_is_rejected() {
     let schema = (1..20).fold(r#"{"type": "record", "name": "R0", "fields": []}"#.to_owned(), level);
     let (mut catalog, _) = catalog(&[("r-value", &schema)]);
     let error = catalog.execute("CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
-    assert!(error.expect_err("too large").message.contains("more than 100000 parts"));
+    assert!(error.expect_err("an oversized schema should be rejected").message.contains("more than 100000 nodes"));
 }

@@ -12,7 +12,7 @@ pub(super) const ALL: &[Function] = &[
         "the value at a JSON path such as $.items[0].name",
         |a, _| raw_json_to_text(extract_path(str_arg(a, 0), str_arg(a, 1))?),
     ),
-    Function::new("IS_JSON_STRING", "STRING -> BOOLEAN", "whether a text value is valid JSON", |a, _| {
+    Function::new("IS_JSON_STRING", "STRING -> BOOLEAN", "whether a string is valid JSON", |a, _| {
         let mut reader = Reader::new(str_arg(a, 0));
         Some((reader.skip().is_ok() && reader.is_at_end()).into())
     }),

@@ -68,7 +68,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new("ASIN", "DOUBLE -> DOUBLE", "the inverse sine", |a, _| Some(f64_arg(a, 0).asin().into())),
     Function::new("ACOS", "DOUBLE -> DOUBLE", "the inverse cosine", |a, _| Some(f64_arg(a, 0).acos().into())),
     Function::new("ATAN", "DOUBLE -> DOUBLE", "the inverse tangent", |a, _| Some(f64_arg(a, 0).atan().into())),
-    Function::new("ATAN2", "DOUBLE, DOUBLE -> DOUBLE", "the angle of a point y, x", |a, _| {
+    Function::new("ATAN2", "DOUBLE, DOUBLE -> DOUBLE", "the angle of the point (x, y), given y and then x", |a, _| {
         Some(f64_arg(a, 0).atan2(f64_arg(a, 1)).into())
     }),
     Function::new("SINH", "DOUBLE -> DOUBLE", "the hyperbolic sine", |a, _| Some(f64_arg(a, 0).sinh().into())),

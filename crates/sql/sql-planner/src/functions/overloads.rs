@@ -2,7 +2,7 @@
 //!
 //! An overload is written as `STRING, INT? -> STRING`, and overloads are separated by `;`. `?` marks an optional
 //! argument, and a trailing `..` allows any number of the last argument. A single letter is a type variable, bound to
-//! the same type wherever it appears; `N` matches only numbers and `D` only decimals. `SYSTEMD_UNIT` is an unquoted time unit.
+//! the same type wherever it appears; `N` matches only numbers and `D` only decimals. `UNIT` is an unquoted time unit.
 
 use super::Signature;
 use crate::cast::is_implicit_cast;
@@ -16,7 +16,7 @@ enum Pattern {
     Struct(Vec<(String, Pattern)>),
 }
 
-/// Bindings of the type variables `FILE_A` to `Z`.
+/// Bindings of the type variables `A` to `Z`.
 type TypeVarBindings = [Option<Type>; 26];
 
 pub(crate) fn best_overload(forms: &str, arguments: &[Type]) -> Option<Signature> {

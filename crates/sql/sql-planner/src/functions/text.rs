@@ -68,7 +68,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "INSTR",
         "STRING, STRING, INT?, INT? -> INT",
-        "the 1-based position of a text value, with optional start position and occurrence",
+        "the 1-based position of a substring, with optional start position and occurrence",
         instr,
     ),
     Function::new("LPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the left", |a, _| {
@@ -79,7 +79,12 @@ pub(super) const ALL: &[Function] = &[
         pad(a, false)
     })
     .with_result_bytes(padded_len),
-    Function::new("CHR", "INT -> STRING; STRING -> STRING", "the character of a number or of \\u0041", chr),
+    Function::new(
+        "CHR",
+        "INT -> STRING; STRING -> STRING",
+        "the character for a code point, given as a number or an escape such as \\u0041",
+        chr,
+    ),
     Function::new(
         "FIELD",
         "STRING, STRING, STRING.. -> INT",
@@ -168,13 +173,13 @@ pub(super) const ALL: &[Function] = &[
         "converts between the hex, utf8, ascii and base64 encodings",
         |a, _| encode_bytes(&decode_text(str_arg(a, 0), str_arg(a, 1))?, str_arg(a, 2)).map(Value::from),
     ),
-    Function::new("INT_FROM_BYTES", "BYTES, STRING? -> INT", "four bytes as a number", |a, _| {
+    Function::new("INT_FROM_BYTES", "BYTES, STRING? -> INT", "converts four bytes to a number", |a, _| {
         Some(Value::Int(i32::from_be_bytes(big_endian_bytes(a)?)))
     }),
-    Function::new("BIGINT_FROM_BYTES", "BYTES, STRING? -> BIGINT", "eight bytes as a number", |a, _| {
+    Function::new("BIGINT_FROM_BYTES", "BYTES, STRING? -> BIGINT", "converts eight bytes to a number", |a, _| {
         Some(Value::BigInt(i64::from_be_bytes(big_endian_bytes(a)?)))
     }),
-    Function::new("DOUBLE_FROM_BYTES", "BYTES, STRING? -> DOUBLE", "eight bytes as a number", |a, _| {
+    Function::new("DOUBLE_FROM_BYTES", "BYTES, STRING? -> DOUBLE", "converts eight bytes to a number", |a, _| {
         Some(Value::Double(f64::from_be_bytes(big_endian_bytes(a)?)))
     }),
     Function::new("MD5", "STRING -> STRING", "the MD5 digest as hexadecimal digits", |a, _| {

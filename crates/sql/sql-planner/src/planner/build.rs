@@ -181,7 +181,7 @@ impl Builder<'_> {
                 StreamOrTable::Rows(rows.map_values(move |_, row| selected(row)))
             }
             (ResultRows::Windows(rows), windowing) => {
-                let windowing = windowing.expect("windowed results have a window type");
+                let windowing = windowing.expect("windowed results should have a window type");
                 let bare = rows.to_stream().map(move |bounded, row: &Option<Row>| {
                     let key = bounded.map(|one| append_window(one.key.clone(), windowing, (one.start, one.end)));
                     (key, row.as_ref().map(&selected))
@@ -237,7 +237,7 @@ impl Builder<'_> {
         let index_of = |name: &str| windows.columns.iter().position(|column| column.name == name);
         let (time, start) = index_of(PSEUDO_COLUMNS[0])
             .zip(index_of(PSEUDO_COLUMNS[3]))
-            .expect("windowed rows have both pseudocolumns");
+            .expect("windowed rows should have both pseudocolumns");
         let (keys, windowing) = (KeyRowDecoder::new(windows), windows.window);
         let bare = move |key: Option<&Key>, row: &Option<Row>| {
             let key = key?;
@@ -337,7 +337,9 @@ impl Builder<'_> {
                 JoinKind::Right => right.left_join(&left, move |b, a| both(a, Some(b))),
                 JoinKind::Full => left.outer_join(&right, both),
             }),
-            (StreamOrTable::Rows(_), StreamOrTable::Events(_)) => unreachable!("a table is not joined with a stream"),
+            (StreamOrTable::Rows(_), StreamOrTable::Events(_)) => {
+                unreachable!("the planner rejects table-stream joins")
+            }
         };
         joined.filtered(join.extra_condition.clone().filter(|_| join.kind == JoinKind::Inner))
     }
@@ -407,7 +409,7 @@ fn windows(
     add: impl Fn(&Key, &Option<Row>, Row) -> Row + Send + Sync + 'static,
     store: String,
 ) -> KTable<Windowed<Key>, Row> {
-    let window = group.window.as_ref().expect("the caller checked that the group has a window");
+    let window = group.window.as_ref().expect("the group should have a window");
     let emit = if group.emits_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
     let grace = |size: Duration| match (window.grace, group.emits_final) {
         (Some(grace), _) => grace,

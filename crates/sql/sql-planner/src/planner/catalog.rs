@@ -341,11 +341,11 @@ impl Catalog {
                 let ty = Type::resolve(&ty, &self.types)?;
                 crate::limits::check_type(name.position, &ty)?;
                 self.types.entry(name.text.clone()).or_insert(ty);
-                done(format!("{} is defined as a type", name.text))
+                done(format!("type {} is defined", name.text))
             }
             Statement::DropType { name, if_exists } => match self.types.remove(&name.text) {
-                None if !if_exists => reject(name.position, format!("there is no type {}", name.text)),
-                _ => done(format!("there is no type {} any more", name.text)),
+                None if !if_exists => reject(name.position, format!("type {} does not exist", name.text)),
+                _ => done(format!("type {} was dropped", name.text)),
             },
             Statement::Set(name, value) => {
                 self.settings.insert(name.clone(), value.clone());
@@ -386,7 +386,7 @@ impl Catalog {
         let (mut columns, mut row) = (Vec::new(), Vec::new());
         for (at, item) in &select.items {
             let Item::Value(written, name) = item else {
-                return reject(*at, "there is nothing to read here; write FROM and a stream, table or topic");
+                return reject(*at, "missing FROM clause; specify a stream, table or topic");
             };
             let value = Compiler::new(&[], &self.types, self.clock).compile(written)?;
             let name = name.as_ref().map_or_else(|| format!("KSQL_COL_{}", columns.len()), |name| name.text.clone());
@@ -410,7 +410,7 @@ impl Catalog {
                     Some(known) => format!("; write {known}, without quotes"),
                     None => suggest_name(&name.text, &known),
                 };
-                let message = format!("there is no stream or table {}{near}", name.text);
+                let message = format!("unknown stream or table {}{near}", name.text);
                 Err(SqlError { missing_source: Some(name.text.clone()), ..SqlError::new(name.position, message) })
             }
         }
@@ -419,7 +419,7 @@ impl Catalog {
     fn create_source(&mut self, create: &Create, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
         let created = self::create(create, columns, &self.types, self.format_defaults()?)?;
         if self.keeps_existing(create)? {
-            return Ok(StatementOutcome::Done(format!("{} is there already", created.name)));
+            return Ok(StatementOutcome::Done(format!("{} already exists", created.name)));
         }
         self.register(create, created).map(StatementOutcome::Declared)
     }
@@ -461,7 +461,7 @@ impl Catalog {
     ) -> Result<StatementOutcome> {
         let source = match self.lookup_source(name) {
             Ok(source) => source.clone(),
-            Err(_) if if_exists => return Ok(StatementOutcome::Done(format!("there is no {}", name.text))),
+            Err(_) if if_exists => return Ok(StatementOutcome::Done(format!("{} does not exist", name.text))),
             Err(error) => return Err(error),
         };
         if source.is_table != is_table {
@@ -478,7 +478,7 @@ impl Catalog {
         Ok(match delete_topic {
             true => StatementOutcome::DeleteTopic(source.topic.clone()),
             false => {
-                StatementOutcome::Done(format!("there is no {} any more; its topic {} stays", name.text, source.topic))
+                StatementOutcome::Done(format!("dropped {}; its topic {} was not deleted", name.text, source.topic))
             }
         })
     }

@@ -252,7 +252,7 @@ impl WildcardContext<'_> {
                 Item::All => self.expand_wildcard(*at, None, &mut named),
                 Item::QualifiedWildcard(table) => {
                     if !self.relation.columns.iter().any(|column| column.table == table.text) {
-                        return reject(table.position, format!("there is no source {} in this query", table.text));
+                        return reject(table.position, format!("source {} is not in this query", table.text));
                     }
                     self.expand_wildcard(*at, Some(&table.text), &mut named);
                 }
@@ -433,7 +433,10 @@ impl Plan {
                     );
                 }
                 None if key_exprs.is_empty() => {
-                    return reject(at, "the key has to be selected, too: add it to the query in brackets, and here");
+                    return reject(
+                        at,
+                        "the key must be selected: add it to the select lists of both the subquery and this query",
+                    );
                 }
                 None => {
                     let name = |index: &Expr| self.column_name(index);

@@ -285,20 +285,20 @@ impl TransientQuery {
         !self.plan.relation.is_driven_by(topic)
     }
 
-    /// Returns the subqueries. Evaluate them first, then pass their rows to [`Answer::with_subquery_results`] to get the query to
-    /// run.
+    /// Returns the subqueries. Evaluate them first, then pass their rows to [`TransientQuery::with_subquery_results`]
+    /// to get the query to run.
     #[must_use]
     pub fn inner(&self) -> &[Arc<TransientQuery>] {
         self.open.as_ref().map_or(&[], |open| &open.inner)
     }
 
-    /// Returns this query with each of [`Answer::inner`] replaced by its rows.
+    /// Returns this query with each of [`TransientQuery::inner`] replaced by its rows.
     ///
     /// # Errors
     ///
     /// Fails if a scalar subquery returned more than one row.
     pub fn with_subquery_results(&self, rows: Vec<Vec<Vec<Value>>>) -> Result<TransientQuery, SqlError> {
-        let open = self.open.as_ref().expect("the caller has evaluated the subqueries");
+        let open = self.open.as_ref().expect("the query should have unresolved subqueries");
         let mut select = open.select.clone();
         let mut known = open.inner.iter().zip(rows);
         select.for_each_subquery(&mut |one| {
@@ -336,7 +336,7 @@ impl TransientQuery {
         self.plan.limit
     }
 
-    /// Builds the query's topology. [`Answer::read`] decodes its output.
+    /// Builds the query's topology. [`TransientQuery::read`] decodes its output.
     ///
     /// # Errors
     ///
@@ -464,7 +464,7 @@ mod tests {
             let declared = format!(
                 "CREATE STREAM {name} (n {of_n}, unused {of_n}) WITH (KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON')"
             );
-            catalog.execute(&declared).expect("a declaration");
+            catalog.execute(&declared).expect("the declaration should be accepted");
         }
         match catalog.execute(query) {
             Ok(StatementOutcome::Persistent(query)) => query.id.clone(),
@@ -476,7 +476,9 @@ mod tests {
         let mut catalog = Catalog::new(|| 0);
         for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
             let with = format!("KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON'");
-            catalog.execute(&format!("CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})")).expect("a source");
+            catalog
+                .execute(&format!("CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})"))
+                .expect("the source should be declared");
         }
         catalog.execute(query).unwrap_or_else(|reason| panic!("{}", reason.with_source(query)))
     }
@@ -485,8 +487,10 @@ mod tests {
     #[test]
     fn subquery_and_union_state_layouts_are_stable() {
         let layout = |query: &str| {
-            let StatementOutcome::Persistent(planned) = planned(query) else { panic!("{query} writes a topic") };
-            format!("{query}\n{}\n", planned.state_layout().expect("a topology"))
+            let StatementOutcome::Persistent(planned) = planned(query) else {
+                panic!("{query} should be a persistent query")
+            };
+            format!("{query}\n{}\n", planned.state_layout().expect("the topology should build"))
         };
         let layouts = [
             "CREATE STREAM o AS SELECT * FROM s WHERE n IN (SELECT n FROM t)",
@@ -507,7 +511,7 @@ mod tests {
         for rest in ["JOIN t ON s.k = t.k", "WHERE n IN (SELECT n FROM t)"] {
             let StatementOutcome::Transient(transient) = planned(&format!("SELECT s.n FROM s {rest} EMIT CHANGES"))
             else {
-                panic!("{rest} is answered")
+                panic!("{rest} should be a transient query")
             };
             assert_eq!((transient.is_lookup_only("s"), transient.is_lookup_only("t")), (false, true), "{rest}");
         }

@@ -104,7 +104,7 @@ impl Relation {
     fn latest_windows(self, at: usize) -> Result<Relation> {
         if !self.is_table || self.window.is_none() {
             let hint = "it returns the newest window of each key; remove it";
-            return reject(at, format!("LATEST is for a table with windows: {hint}"));
+            return reject(at, format!("LATEST requires a windowed table: {hint}"));
         }
         let (columns, keys) = (self.columns.clone(), self.keys.clone());
         let (key, first_source) = (self.key.clone(), self.first_source.clone());
@@ -215,11 +215,13 @@ impl Relation {
         match (self.is_table, right.is_table) {
             (false, false) => reject(
                 join.pos,
-                format!("say how far apart events of {name} and {other} may be: JOIN {other} WITHIN 1 HOUR ON .."),
+                format!(
+                    "a stream-stream join of {name} and {other} requires a time window: JOIN {other} WITHIN 1 HOUR ON .."
+                ),
             ),
             (true, false) => reject(
                 join.pos,
-                format!("a stream is joined with a table, not the other way; write FROM {other} JOIN {name}"),
+                format!("the stream must be on the left of a stream-table join; use FROM {other} JOIN {name}"),
             ),
             (is_table, true) => {
                 let keys: Vec<&str> = right.key.columns.iter().map(|(name, _)| name.as_str()).collect();
@@ -254,7 +256,7 @@ impl Relation {
         }
     }
 
-    #[expect(clippy::too_many_arguments, reason = "all of them become fields")]
+    #[expect(clippy::too_many_arguments, reason = "each argument becomes a field")]
     fn build_join(
         left: Relation,
         right: Relation,

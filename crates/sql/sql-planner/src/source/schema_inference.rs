@@ -20,7 +20,10 @@ impl WithOptions {
             [(id, format.needs_registry()), (full_name, is_protobuf || name == "AVRO"), (nulls, is_protobuf)]
         {
             if !applies && self.text(option).is_some() {
-                return reject(self.position_of(option), format!("{option} means nothing in {name}; leave it out"));
+                return reject(
+                    self.position_of(option),
+                    format!("{option} does not apply to format {name}; remove it"),
+                );
             }
         }
         if self.text(full_name).is_some_and(|name| !name.split('.').all(|part| !part.is_empty() && is_name(part))) {
@@ -57,7 +60,8 @@ impl Subject<'_> {
         let role = if self.side == KeyOrValue::Key { Role::Key } else { Role::Value };
         let (option, has_id) = (self.id_option(), self.options.text(self.id_option()).is_some());
         if columns.iter().any(|column| column.role == role) {
-            let reason = format!("the schema of {option} declares these columns; leave out {option}, or the columns");
+            let reason =
+                format!("the schema of {option} already defines these columns; remove either {option} or the columns");
             return if has_id { reject(self.id_option_pos(), reason) } else { Ok(()) };
         }
         let Some(codec) = self.codec()? else { return Ok(()) };
@@ -71,7 +75,7 @@ impl Subject<'_> {
                     let fix = "declare the key columns with KEY or PRIMARY KEY";
                     return reject(
                         self.id_option_pos(),
-                        format!("the key's schema has {name}, and that name is taken; {fix}"),
+                        format!("column {name} of the key schema conflicts with an existing column; {fix}"),
                     );
                 }
                 // Values often repeat their key; the column is then read from the key.

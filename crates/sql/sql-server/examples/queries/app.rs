@@ -16,14 +16,14 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, application: &str) -> 
             "CREATE TABLE out WITH (KAFKA_TOPIC = 'bench-out') AS SELECT k, COUNT(*) AS n FROM events \
              WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k"
         }
-        other => return Err(message_error(format!("{other} is none of map, count and windowed"))),
+        other => return Err(message_error(format!("unknown operation {other}; expected map, count or windowed"))),
     };
     let mut catalog = Catalog::new(|| 0);
     catalog.execute(
         "CREATE STREAM events (k STRING KEY, v STRING) WITH (KAFKA_TOPIC = 'bench-in', VALUE_FORMAT = 'KAFKA')",
     )?;
     let StatementOutcome::Persistent(query) = catalog.execute(query)? else {
-        return Err(message_error("it writes no topic"));
+        return Err(message_error("the statement is not a persistent query"));
     };
     App::new(application, |builder| query.define_topology(builder), StreamsOptions::with_bootstrap(bootstrap))?
         .run()

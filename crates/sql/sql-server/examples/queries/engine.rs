@@ -15,12 +15,12 @@ pub(crate) async fn run(bootstrap: &str, dir: &str) -> Result<(), Error> {
     let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(message_error);
     let (rest, postgres) = (listen()?, listen()?);
     println!("ready {} {}", rest.address().port(), postgres.address().port());
-    std::io::stdout().flush().map_err(|error| failed("nobody listens", error))?;
+    std::io::stdout().flush().map_err(|error| failed("failed to flush stdout", error))?;
     let auth_config = AuthConfig::open(AnonymousPolicy::Trusted);
     let entry = engine.entry();
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     let both = LocalSet::new();
     both.spawn_local(serve_postgres(postgres, entry.session(client), None, None));
     let error = both.run_until(serve(rest, entry, auth_config)).await;
-    Err(failed("the engine has ended", error))
+    Err(failed("the engine stopped", error))
 }

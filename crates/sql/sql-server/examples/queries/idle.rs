@@ -22,29 +22,29 @@ pub(crate) async fn run(binary: &str, count: usize) -> Result<(), Error> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     let sale = ProducerRecord { key: Some(b"ulm"), value: Some(b"{\"N\":1}"), ..ProducerRecord::default() };
     producer.send("sales", &sale).await?.wait().await?;
-    println!("the first result of the first query after {} ms", time_to_first_result(&node, &client, "first").await?);
+    println!("first query: first result after {} ms", time_to_first_result(&node, &client, "first").await?);
     sleep(IDLE_WAIT).await;
     let (cpu, memory) = measure_idle(&node).await?;
     let threads = node.threads();
-    println!("1 query: {memory:.0} MiB, {threads} threads, {cpu:.1} % of a core at rest");
+    println!("1 query: {memory:.0} MiB, {threads} threads, {cpu:.1} % of a core when idle");
     let started = Instant::now();
     for first in (0..count).step_by(STATEMENTS_PER_REQUEST) {
         let numbers = first..count.min(first + STATEMENTS_PER_REQUEST);
         node.execute(&numbers.map(statement).collect::<String>())?;
     }
-    println!("{count} queries begun in {:.1} s", started.elapsed().as_secs_f64());
-    println!("the first result of another one after {} ms", time_to_first_result(&node, &client, "last").await?);
+    println!("started {count} queries in {:.1} s", started.elapsed().as_secs_f64());
+    println!("one more query: first result after {} ms", time_to_first_result(&node, &client, "last").await?);
     sleep(IDLE_WAIT).await;
     let (cpu_then, memory_then) = measure_idle(&node).await?;
     println!(
-        "{count} queries more: {memory_then:.0} MiB, {} threads, {cpu_then:.1} % of a core at rest; {:.0} KiB each",
+        "{count} more queries: {memory_then:.0} MiB, {} threads, {cpu_then:.1} % of a core when idle; {:.0} KiB each",
         node.threads(),
         (memory_then - memory) * 1024.0 / count as f64
     );
     Ok(())
 }
 
-/// Returns a statement that filters for even numbers and counts for odd ones.
+/// Returns a filter query if `number` is even, and a count query if it is odd.
 fn statement(number: usize) -> String {
     match number % 2 {
         0 => format!("CREATE STREAM some_{number} AS SELECT * FROM sales WHERE n = {number};"),

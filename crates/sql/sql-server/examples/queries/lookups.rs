@@ -27,7 +27,7 @@ pub(crate) async fn run(binary: &str) -> Result<(), Error> {
     let started = Instant::now();
     let (result_tx, mut result_rx) = tokio::sync::oneshot::channel();
     // Use a separate thread, so that delays in sending updates do not affect the measured latency.
-    #[expect(clippy::disallowed_methods, reason = "a client of its own")]
+    #[expect(clippy::disallowed_methods, reason = "the lookup client runs on its own thread")]
     let lookup_thread = std::thread::spawn(move || {
         std::thread::sleep(WARM_UP);
         let _ = result_tx.send(run_lookups(&mut postgres));
@@ -43,14 +43,14 @@ pub(crate) async fn run(binary: &str) -> Result<(), Error> {
                     sent += 1;
                 }
             }
-            times = &mut result_rx => break times.map_err(|_| message_error("nobody has asked"))??,
+            times = &mut result_rx => break times.map_err(|_| message_error("the lookup thread returned no result"))??,
         }
     };
-    lookup_thread.join().map_err(|_| message_error("the one who asks has panicked"))?;
+    lookup_thread.join().map_err(|_| message_error("the lookup thread panicked"))?;
     let rate = sent as f64 / started.elapsed().as_secs_f64();
     let at = |share: usize| times[(times.len() - 1) * share / 1000];
     println!(
-        "{} look-ups beside {rate:.0} updates a second: median {} us, p99 {} us, p99.9 {} us",
+        "{} lookups during {rate:.0} updates/s: median {} us, p99 {} us, p99.9 {} us",
         times.len(),
         at(500),
         at(990),
@@ -60,7 +60,7 @@ pub(crate) async fn run(binary: &str) -> Result<(), Error> {
 }
 
 /// Runs the lookups and returns their latencies in microseconds, sorted.
-#[expect(clippy::disallowed_methods, reason = "a client of its own")]
+#[expect(clippy::disallowed_methods, reason = "the lookup client runs on its own thread")]
 fn run_lookups(postgres: &mut crate::node::Postgres) -> Result<Vec<u128>, Error> {
     let mut times = Vec::with_capacity(LOOKUP_COUNT);
     for number in 0..LOOKUP_COUNT as u64 {

@@ -30,12 +30,13 @@ pub(crate) fn failed(context: &str, error: impl std::fmt::Display) -> Error {
 
 /// Starts a process and returns it with the text that it prints after `ready`.
 fn start(command: &mut Command) -> Result<(Child, String), Error> {
-    let mut process = command.stdout(Stdio::piped()).spawn().map_err(|error| failed("cannot start", error))?;
+    let mut process =
+        command.stdout(Stdio::piped()).spawn().map_err(|error| failed("failed to start the process", error))?;
     let mut line = String::new();
-    let output = process.stdout.as_mut().expect("it was asked for");
-    BufReader::new(output).read_line(&mut line).map_err(|error| failed("cannot start", error))?;
+    let output = process.stdout.as_mut().expect("stdout should be piped");
+    BufReader::new(output).read_line(&mut line).map_err(|error| failed("failed to start the process", error))?;
     let ready = line.trim().strip_prefix("ready ").map(str::to_owned);
-    Ok((process, ready.ok_or_else(|| message_error(format!("it does not start: `{line}`")))?))
+    Ok((process, ready.ok_or_else(|| message_error(format!("the process failed to start: `{line}`")))?))
 }
 
 impl Node {
@@ -44,10 +45,12 @@ impl Node {
         let mut command = Command::new(binary);
         let (node, bootstrap) =
             start(command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(dir.join("data")))?;
-        let current_exe = std::env::current_exe().map_err(|error| failed("cannot start", error))?;
+        let current_exe = std::env::current_exe().map_err(|error| failed("failed to start the process", error))?;
         let (engine, ports) = start(Command::new(current_exe).args(["engine", &bootstrap]).arg(dir.join("engine")))?;
         let ports: Vec<u16> = ports.split(' ').filter_map(|port| port.parse().ok()).collect();
-        let [rest_port, postgres] = ports[..] else { return Err(message_error("the engine has two ports")) };
+        let [rest_port, postgres] = ports[..] else {
+            return Err(message_error("expected the engine to print two ports"));
+        };
         Ok(Node { node, engine, bootstrap, rest_port, postgres, dir })
     }
 
@@ -57,7 +60,7 @@ impl Node {
 
     /// Executes statements through the REST API.
     pub(crate) fn execute(&self, statements: &str) -> Result<String, Error> {
-        let lost = |error| failed("the node", error);
+        let lost = |error| failed("request to the engine failed", error);
         let mut stream = TcpStream::connect(("127.0.0.1", self.rest_port)).map_err(lost)?;
         let body = serde_json::json!({ "ksql": statements }).to_string();
         let head = "POST /ksql HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\nConnection: close";
@@ -69,8 +72,9 @@ impl Node {
 
     /// Opens a Postgres connection and completes the handshake.
     pub(crate) fn postgres(&self) -> Result<Postgres, Error> {
-        let stream = TcpStream::connect(("127.0.0.1", self.postgres)).map_err(|error| failed("the node", error))?;
-        stream.set_nodelay(true).map_err(|error| failed("the node", error))?;
+        let stream = TcpStream::connect(("127.0.0.1", self.postgres))
+            .map_err(|error| failed("request to the engine failed", error))?;
+        stream.set_nodelay(true).map_err(|error| failed("request to the engine failed", error))?;
         let mut postgres = Postgres(stream);
         let parameters = b"\x00\x03\x00\x00user\0bench\0\0";
         postgres.send(None, parameters)?;
@@ -113,14 +117,14 @@ pub(crate) struct Postgres(TcpStream);
 
 impl Postgres {
     fn send(&mut self, kind: Option<u8>, body: &[u8]) -> Result<(), Error> {
-        let length = u32::try_from(body.len() + 4).expect("a short statement").to_be_bytes();
+        let length = u32::try_from(body.len() + 4).expect("the message length should fit in a u32").to_be_bytes();
         let message: Vec<u8> = kind.into_iter().chain(length).chain(body.iter().copied()).collect();
-        self.0.write_all(&message).map_err(|error| failed("the node", error))
+        self.0.write_all(&message).map_err(|error| failed("request to the engine failed", error))
     }
 
     /// Reads messages until `ReadyForQuery` and returns the number of rows received.
     fn read_response(&mut self) -> Result<usize, Error> {
-        let lost = |error| failed("the node", error);
+        let lost = |error| failed("request to the engine failed", error);
         let mut rows = 0;
         loop {
             let mut head = [0; 5];

@@ -101,7 +101,7 @@ impl<'a> StatementWords<'a> {
     }
 
     /// Parses the cursor name of `CLOSE c`. The inner `None` means all cursors.
-    #[expect(clippy::option_option, reason = "another statement, and one about all cursors")]
+    #[expect(clippy::option_option, reason = "the outer None is another statement; the inner None is all cursors")]
     pub(super) fn parse_close(&self) -> Option<Option<String>> {
         let name = self.text.split_whitespace().nth(1).filter(|_| self.word_at(0) == "CLOSE")?;
         Some(if self.word_at(1) == "ALL" { None } else { Some(normalize_identifier(name)) })

@@ -173,7 +173,7 @@ impl Client {
         };
         match (self.session.execute(text).await, query) {
             (Ok(StatementOutcome::Transient(transient)), _) if transient.is_push => {
-                Err(Error::other("EMIT CHANGES has no end, so the client would wait forever; remove it").into())
+                Err(Error::other("EMIT CHANGES never ends, so the client would wait forever; remove it").into())
             }
             (Ok(StatementOutcome::Transient(transient)), _) => {
                 let columns = named(&transient.columns);

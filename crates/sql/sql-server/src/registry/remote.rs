@@ -58,7 +58,9 @@ impl RemoteRegistry {
     /// Fails if the URL or a property is invalid.
     pub fn new(url: &str, config: &dyn Fn(&str) -> Option<String>) -> Result<RemoteRegistry, String> {
         if url.contains('@') {
-            return Err("the schema registry's address has a login; write it as basic.auth.user.info".to_owned());
+            return Err(
+                "the schema registry URL must not contain credentials; set basic.auth.user.info instead".to_owned()
+            );
         }
         let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
         let invalid_url =
@@ -76,7 +78,7 @@ impl RemoteRegistry {
         Ok(self
             .send_request(&path, Some(schema))?
             .map(drop)
-            .ok_or_else(|| self.error_message(&path, "it does not know this call"))?)
+            .ok_or_else(|| self.error_message(&path, "endpoint not found"))?)
     }
 
     fn fetch(&self, id: i32) -> Result<Option<Schema>, FormatError> {
@@ -187,8 +189,8 @@ mod tests {
     /// Serves the given responses in order and returns the head of each request.
     fn serve_responses(listener: &TcpListener, responses: &[(u16, &str)]) -> Vec<String> {
         let one = |(status, body): &(u16, &str)| {
-            let (mut stream, _) = listener.accept().expect("a connection");
-            let lines = BufReader::new(&stream).lines().map(|line| line.expect("a line"));
+            let (mut stream, _) = listener.accept().expect("the client should connect");
+            let lines = BufReader::new(&stream).lines().map(|line| line.expect("the request line should be readable"));
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
             write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("sent");
             head.join("\n")
@@ -198,17 +200,17 @@ mod tests {
 
     #[test]
     fn schema_and_references_are_cached_but_failures_are_not() {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let url = format!("http://{}/sr/", listener.local_addr().expect("an address"));
+        let listener = TcpListener::bind("127.0.0.1:0").expect("the listener should bind");
+        let url = format!("http://{}/sr/", listener.local_addr().expect("the listener should have an address"));
         let config = |name: &str| (name == "basic.auth.user.info").then(|| "a:b".to_owned());
-        let registry = RemoteRegistry::new(&url, &config).expect("an address");
+        let registry = RemoteRegistry::new(&url, &config).expect("the listener should have an address");
         let schema = r#"{"schemaType": "PROTOBUF", "schema": "import \"a/p.proto\"; message M { optional P p = 1; }",
             "references": [{"name": "a/p.proto", "subject": "a/p.proto", "version": 2}]}"#;
         let responses = [(503, "busy"), (200, schema), (200, r#"{"schema": "message P {}"}"#), (404, "{}")];
         let (heads, found) = std::thread::scope(|scope| {
             let server = scope.spawn(move || serve_responses(&listener, &responses));
             let found = [7, 7, 7, 8].map(|id| registry.schema_by_id(id).map(|schema| schema.is_some()));
-            (server.join().expect("the server"), found)
+            (server.join().expect("the server thread should not panic"), found)
         });
         assert!(found[0].as_ref().is_err_and(|reason| reason.contains("busy")), "{found:?}");
         assert_eq!(found[1..], [Ok(true), Ok(true), Ok(false)]);

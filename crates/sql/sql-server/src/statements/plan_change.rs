@@ -70,7 +70,7 @@ impl CommandTopic {
         let mut decision = match &outcome {
             StatementOutcome::Declared(source) => {
                 let command = format!("{}/{}/create", source_kind(source.is_table), source.name);
-                PlannedChange::new(records, number, command, format!("{} is declared", source.name))
+                PlannedChange::new(records, number, command, format!("created {}", source.name))
             }
             StatementOutcome::Persistent(query) => {
                 let author = permissions.map(|permissions| permissions.user.clone());
@@ -81,7 +81,7 @@ impl CommandTopic {
             }
             StatementOutcome::Done(text) => plan_alter_or_drop(stored, &before, records, number, text.clone(), None)?,
             StatementOutcome::DeleteTopic(topic) => {
-                let text = format!("the topic {topic} is deleted");
+                let text = format!("deleted topic {topic}");
                 plan_alter_or_drop(stored, &before, records, number, text, Some(topic.clone()))?
             }
             _ => return Err(Failed::Permanent(Error::other("this statement changes nothing"))),
@@ -117,7 +117,7 @@ impl CommandTopic {
             let name = &into.name;
             if !query.can_resume_from(&*old.plan(&self.shared.schemas())?) {
                 return Err(Failed::Permanent(Error::other(format!(
-                    "the state of {name} would mean something else; DROP {name} first, or give the new one another name"
+                    "the new query cannot reuse the state of {name}; DROP {name} first, or use another name"
                 ))));
             }
             beginning = NewQueryIdentity { id: old.id.clone(), application: old.application.clone(), ..beginning };
@@ -133,7 +133,7 @@ impl CommandTopic {
     }
 }
 
-/// Checks that the user owns every source, type and query that a decision changes, or has ALTER on the cluster.
+/// Checks that the user owns every source, type and query that a change affects, or has ALTER on the cluster.
 fn authorize(stored: &StoredState, permissions: &Permissions, decision: &PlannedChange) -> Result<(), Error> {
     let mut existing = decision.records.iter().map(|(key, _)| key).filter(|key| stored.contains(key));
     if let Some(key) = existing.find(|key| stored.owner(key) != Some(&permissions.user.principal)) {

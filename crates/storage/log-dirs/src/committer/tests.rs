@@ -43,7 +43,7 @@ fn queued_members_are_committed_before_close() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
     committer.close();
-    committer.run(&|_| Ok(()), &|_| panic!("nothing failed"));
+    committer.run(&|_| Ok(()), &|_| panic!("unexpected disk failure"));
     assert_eq!(*member.events.lock(), ["ticket", "synced"]);
 }
 
@@ -52,10 +52,10 @@ fn has_waiters_only_while_request_waits_for_next_commit() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue_background(Arc::clone(&member) as Arc<dyn Commit>);
     assert!(!committer.has_waiters());
-    let round = committer.start_commit().expect("it begins at once");
+    let round = committer.start_commit().expect("the round should start immediately");
     committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
     committer.enqueue_background(member);
-    committer.finish_commit(round, &|_| panic!("nothing failed"));
+    committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
     assert!(committer.has_waiters());
     assert!(committer.start_commit().is_some() && !committer.has_waiters());
 }
@@ -86,7 +86,7 @@ fn failed_sync_is_never_retried() {
 fn round_fails_if_log_dir_fails_concurrently() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
-    let mut round = committer.start_commit().expect("somebody is queued");
+    let mut round = committer.start_commit().expect("a member should be queued");
     committer.report_failure(&disk_error());
     round.sync(&|_| Ok(()));
     let report_count = Mutex::new(0);
@@ -104,7 +104,7 @@ fn failed_write_stops_all_commits_in_log_dir() {
         *report_count.lock() += 1;
         committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
     };
-    committer.run(&|_| panic!("a broken log dir was synced"), &lost);
+    committer.run(&|_| panic!("a failed log dir was synced"), &lost);
     assert_eq!((*report_count.lock(), member.events.lock().clone()), (1, vec!["failed"]));
 }
 
@@ -116,7 +116,7 @@ fn deferred_member_is_committed_at_deadline_and_not_earlier() {
     let round = || {
         let mut round = committer.start_commit()?;
         round.sync(&|_| Ok(()));
-        committer.finish_commit(round, &|_| panic!("nothing failed"));
+        committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
         Some(())
     };
     committer.enqueue_deferred(Arc::clone(&idle) as Arc<dyn Commit>);
@@ -127,7 +127,7 @@ fn deferred_member_is_committed_at_deadline_and_not_earlier() {
     assert_eq!(
         (urgent.events.lock().len(), idle.events.lock().len()),
         (2, 0),
-        "a round that is waited for carries no other"
+        "a round with waiters should not include deferred members"
     );
     assert_eq!(round(), None);
     clock.advance(1);
@@ -141,11 +141,11 @@ fn deferred_member_is_committed_on_close_and_fails_on_error() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn Commit>);
     committer.close();
-    committer.run(&|_| Ok(()), &|_| panic!("nothing failed"));
+    committer.run(&|_| Ok(()), &|_| panic!("unexpected disk failure"));
     assert_eq!(*member.events.lock(), ["ticket", "synced"]);
     committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn Commit>);
     committer.report_failure(&disk_error());
-    committer.run(&|_| panic!("a broken log dir was synced"), &|_| {});
+    committer.run(&|_| panic!("a failed log dir was synced"), &|_| {});
     assert_eq!(*member.events.lock(), ["ticket", "synced", "failed"]);
 }
 
@@ -163,7 +163,7 @@ fn only_latest_timer_fires_at_its_time_or_on_close() {
     }
     remind(5);
     committer.close();
-    committer.run(&|_| panic!("nothing is to be synced"), &|_| panic!("nothing failed"));
+    committer.run(&|_| panic!("unexpected sync"), &|_| panic!("unexpected disk failure"));
     assert_eq!(*member.events.lock(), ["reminded", "reminded"]);
 }
 
@@ -173,18 +173,22 @@ fn caller_commits_inline_only_if_idle_and_disk_is_fast() {
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
     let commits_inline = || {
         let member = Arc::new(Member::default());
-        committer
-            .commit_inline(vec![Arc::clone(&member) as Arc<dyn Commit>], &|_| Ok(()), &|_| panic!("nothing failed"));
+        committer.commit_inline(vec![Arc::clone(&member) as Arc<dyn Commit>], &|_| Ok(()), &|_| {
+            panic!("unexpected disk failure")
+        });
         *member.events.lock() == ["ticket", "synced"]
     };
     assert!(commits_inline());
     committer.enqueue(Arc::new(Member::default()));
-    let round = committer.start_commit().expect("somebody is queued");
-    assert!(!commits_inline() && committer.start_commit().is_none(), "the round under way may yet fail");
+    let round = committer.start_commit().expect("a member should be queued");
+    assert!(
+        !commits_inline() && committer.start_commit().is_none(),
+        "no commit should start while a round that may fail is in progress"
+    );
     clock.advance(3);
-    committer.finish_commit(round, &|_| panic!("nothing failed"));
-    assert!(!commits_inline(), "the last round was slow");
-    let round = committer.start_commit().expect("both are left to the committer");
-    committer.finish_commit(round, &|_| panic!("nothing failed"));
+    committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
+    assert!(!commits_inline(), "should not commit inline after a slow round");
+    let round = committer.start_commit().expect("both members should be queued for the committer");
+    committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
     assert!(commits_inline());
 }

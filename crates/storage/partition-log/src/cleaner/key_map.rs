@@ -247,7 +247,7 @@ mod tests {
             assert!(put(&mut map, key, Offset(at)));
         }
         let end = Offset(first.0 + 3_000);
-        let newest = map.latest_offsets_before(end).expect("there is room");
+        let newest = map.latest_offsets_before(end).expect("the bitmap should fit in the memory limit");
         let lookups: Vec<_> = keys.iter().zip(first.0..).map(|(key, at)| map.prepare_lookup(key, Offset(at))).collect();
         for (is_newest, at) in map.are_latest(&lookups).zip(first.0..) {
             assert_eq!(newest.has(Offset(at)), Some(is_newest), "offset {at}");
@@ -291,8 +291,11 @@ mod tests {
         let mut slots = vec![Slot::default(); 64];
         let slot = |high: u64, check: u64, offset: u64| Slot { high, low: check << 40 | offset };
         let all: Vec<Slot> = (0..60).map(|n| slot(u64::MAX - n % 3, n / 3, n + 1)).collect();
-        assert!(all.iter().all(|one| insert(&mut slots, *one)), "each is a key of its own");
-        assert!(all.iter().all(|one| !insert(&mut slots, Slot { low: one.low + 100, ..*one })), "and known");
+        assert!(all.iter().all(|one| insert(&mut slots, *one)), "each key should be new");
+        assert!(
+            all.iter().all(|one| !insert(&mut slots, Slot { low: one.low + 100, ..*one })),
+            "each key should already be present"
+        );
         for one in all {
             let found: Vec<u64> =
                 slots.iter().filter(|found| found.has_same_hash(one)).map(|found| found.low).collect();

@@ -79,7 +79,7 @@ impl<'a> NewSegment<'a> {
             self.max_timestamp = (header.max_timestamp, header.last_offset());
         }
         if self.bytes_since_index > self.index_interval {
-            let position = i32::try_from(position).expect("a segment is smaller than 2 GiB");
+            let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
             let relative_offset = self.relative_offset(header.last_offset());
             OffsetEntry { relative_offset, position }.encode(&mut self.offsets);
             self.append_time_entry();
@@ -98,7 +98,7 @@ impl<'a> NewSegment<'a> {
     }
 
     fn relative_offset(&self, offset: Offset) -> i32 {
-        i32::try_from(offset.0 - self.base.0).expect("relative offsets of a merged segment fit in 32 bits")
+        i32::try_from(offset.0 - self.base.0).expect("relative offsets of a merged segment should fit in 32 bits")
     }
 
     pub(super) fn add_aborted(&mut self, entry: TxnEntry) {

@@ -26,7 +26,7 @@ fn log_dir_is_locked_and_clean_marker_lasts_one_run() {
     let (disk, _) = formatted_disk();
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     assert_eq!(state.clean_shutdown, None);
-    assert!(LogDir::open(Arc::clone(&disk), Path::new("/d")).is_err(), "it is locked");
+    assert!(LogDir::open(Arc::clone(&disk), Path::new("/d")).is_err(), "the directory should be locked");
     dir.mark_clean_shutdown(CleanShutdown { broker_epoch: 42 }).unwrap();
     drop(dir);
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
@@ -36,7 +36,7 @@ fn log_dir_is_locked_and_clean_marker_lasts_one_run() {
     assert_eq!(LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap().1.clean_shutdown, None);
     let (opened, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     opened.release_lock();
-    assert!(LogDir::open(disk, Path::new("/d")).is_ok(), "it was released");
+    assert!(LogDir::open(disk, Path::new("/d")).is_ok(), "the lock should have been released");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
 fn directory_with_only_lost_and_found_is_blank() {
     let disk = FaultyMemDisk::new(1);
     let volume = Path::new("/volume");
-    assert!(is_empty_dir(&disk, volume).unwrap(), "there is none yet");
+    assert!(is_empty_dir(&disk, volume).unwrap(), "a missing directory should count as empty");
     disk.create_dir(&volume.join("lost+found")).unwrap();
     assert!(is_empty_dir(&disk, volume).unwrap());
     let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: Some(Uuid(1 << 90)) };

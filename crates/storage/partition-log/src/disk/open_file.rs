@@ -122,7 +122,7 @@ impl SegmentReader {
     ///
     /// Returns any I/O error, or `NotFound` if the segment was removed.
     pub fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        let removed = || io::Error::new(io::ErrorKind::NotFound, "the segment was deleted while it was read");
+        let removed = || io::Error::new(io::ErrorKind::NotFound, "the segment was deleted while it was being read");
         self.get().ok_or_else(removed)?.read_at(buf, position)
     }
 }

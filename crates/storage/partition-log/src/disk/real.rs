@@ -52,12 +52,13 @@ pub fn segments_open_max() -> usize {
 /// The operating system's file system.
 #[derive(Debug, Default)]
 pub struct RealDisk {
-    /// For each watched directory, a descriptor opened before the first write, through which its file system is synced.
+    /// For each directory passed to [`Disk::track_write_errors`], a descriptor opened before the first write, through
+    /// which its file system is synced.
     sync_descriptors: Mutex<BTreeMap<PathBuf, Arc<File>>>,
 }
 
 impl RealDisk {
-    /// Creates a disk with no watched directories.
+    /// Creates a disk that tracks no directories for write errors yet.
     #[must_use]
     pub const fn new() -> Self {
         Self { sync_descriptors: Mutex::new(BTreeMap::new()) }
@@ -179,7 +180,8 @@ impl DiskFile for RealFile {
 /// is a multiple of [`WRITE_SLICE_BYTES`], so that the page cache can store it in one folio. A short head or tail is merged
 /// into the adjacent slice.
 fn slice_len(position: u64, left: usize) -> usize {
-    let into = usize::try_from(position % WRITE_SLICE_BYTES as u64).expect("the remainder is less than WRITE_SLICE");
+    let into = usize::try_from(position % WRITE_SLICE_BYTES as u64)
+        .expect("the remainder should be less than WRITE_SLICE_BYTES");
     let len = (into + WRITE_SLICE_BYTES / 2).next_multiple_of(WRITE_SLICE_BYTES) - into;
     if left < len.max(WRITE_SLICE_BYTES) + WRITE_SLICE_BYTES / 2 { left } else { len }
 }

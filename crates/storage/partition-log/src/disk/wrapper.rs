@@ -126,7 +126,7 @@ impl<T: DiskWrapper> Disk for T {
 }
 
 /// A [`DiskFile`] that wraps another. See that trait for each method's behavior and errors.
-#[expect(clippy::len_without_is_empty, reason = "the file makes it out of the length")]
+#[expect(clippy::len_without_is_empty, reason = "DiskFile derives is_empty from len")]
 pub trait DiskFileWrapper: Send + Sync + Debug {
     /// Returns the wrapped file.
     fn target(&self) -> &dyn DiskFile;

@@ -40,7 +40,7 @@ fn sequential_reader_opens_file_once_per_page() {
         };
         index.floor(&disk, named, i64::from(at * 10 + 1)).unwrap();
     }
-    assert!(opened <= 7, "{opened} times for 6 pages");
+    assert!(opened <= 7, "opened the file {opened} times for 6 pages");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Log durability: sync tickets for group commit, flushes that advance the recovery point, and closing.
+//! Log durability: pending syncs ("tickets") for group commit, flushes that advance the recovery point, and closing.
 //!
 //! A commit makes only the records durable, either in their segment or in the log directory's write-ahead file.
 //! Indexes, producer snapshots and the leader epoch checkpoint are persisted only by a flush, which is rare. Until

@@ -64,7 +64,7 @@ impl Log {
             return Ok(());
         }
         self.offline_on_error(|log| {
-            let segment = log.segments.last_mut().expect("a log has a segment");
+            let segment = log.segments.last_mut().expect("a log should have at least one segment");
             segment.write_deferred(log.disk.as_ref(), &log.partition_dir, bytes)
         })
     }

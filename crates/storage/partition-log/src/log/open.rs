@@ -113,9 +113,9 @@ impl Log {
         let untrusted_from = if options.had_clean_shutdown { None } else { Some(log.recover(&files, &mut tally)?) };
         log.find_end()?;
         if options.had_clean_shutdown && log.log_end < options.recovery_point {
-            let last = log.segments.last().expect("a log has a segment");
+            let last = log.segments.last().expect("a log should have at least one segment");
             let reason =
-                format!("the log ends at offset {}, and was closed at {}", log.log_end, options.recovery_point);
+                format!("the log ends at offset {}, but was closed at offset {}", log.log_end, options.recovery_point);
             return Err(corruption_error(log.partition_dir.file(last.base, "log"), last.size, reason));
         }
         if log.log_end < options.log_start {
@@ -139,8 +139,9 @@ impl Log {
     fn open_empty(disk: Arc<dyn Disk>, options: LogOptions, files: &Files, has_epochs: bool) -> Result<Log, LogError> {
         if options.recovery_point > options.log_start {
             let reason = format!(
-                "no segment is there, and the log was synced up to {}: put the files back from a copy, or remove the partition's line \
-                 from recovery-point-offset-checkpoint to go on without them",
+                "no segments found, but the log was synced up to offset {}: restore the files from a backup or \
+                 replica, or remove the partition's line from recovery-point-offset-checkpoint to continue without \
+                 them",
                 options.recovery_point
             );
             return Err(corruption_error(options.partition_dir.file(options.log_start, "log"), 0, reason));
@@ -169,8 +170,8 @@ impl Log {
                 && !self.may_have_gap_before(next)
             {
                 let reason = format!(
-                    "it is empty, but the next segment starts at offset {next}: restore the file from a backup or \
-                         replica"
+                    "the segment is empty, but the next one starts at offset {next}: restore the file from a backup \
+                     or replica"
                 );
                 return Err(corruption_error(self.partition_dir.file(self.segments[at].base, "log"), 0, reason));
             }
@@ -204,7 +205,7 @@ impl Log {
     pub(super) fn find_end(&mut self) -> Result<(), LogError> {
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
-        let segment = self.segments.last_mut().expect("a log has a segment");
+        let segment = self.segments.last_mut().expect("a log should have at least one segment");
         let mut end = segment.base;
         let mut position = segment.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         let log_path = dir.file(segment.base, "log");
@@ -226,7 +227,11 @@ impl Log {
             Err(error) => return Err(corruption_error(log_path, position, error)),
         }
         if position > segment.size {
-            return Err(corruption_error(log_path, position, "the last batch is cut off though the log was closed"));
+            return Err(corruption_error(
+                log_path,
+                position,
+                "the last batch is incomplete, although the log was closed cleanly",
+            ));
         }
         segment.release_resources();
         self.log_end = end;

@@ -89,7 +89,10 @@ impl Log {
                 }
                 if header.has_producer_id() && written.is_none() {
                     // Append times are not stored, so use the file's modification time as an upper bound.
-                    written = Some(disk.modified(&log_path).map_err(DiskError::context("look at", &log_path))?);
+                    written = Some(
+                        disk.modified(&log_path)
+                            .map_err(DiskError::context("read the modification time of", &log_path))?,
+                    );
                 }
                 let aborted = self.apply_producer_batch(&header, &[&bytes], written.unwrap_or(Timestamp::NONE));
                 if let Some(entry) = aborted.filter(|entry| entry.last_offset >= untrusted_from) {

@@ -41,11 +41,11 @@ impl RecoveryListener for () {
     fn on_bytes_scanned(&self, _bytes: u64) {}
 }
 
-/// Accumulates recovery statistics and reports progress to a watcher.
+/// Accumulates recovery statistics and reports progress to a [`RecoveryListener`].
 pub(super) struct RecoveryTracker<'w> {
     pub(super) recovery: Recovery,
     listener: &'w dyn RecoveryListener,
-    /// Segments reported to the watcher but not scanned yet.
+    /// Segments reported to the listener but not scanned yet.
     remaining_segments: i64,
 }
 
@@ -131,8 +131,9 @@ impl Log {
         }
         let segment = &self.segments[next - 1];
         let reason = format!(
-            "it ends at offset {end}, and the log was synced up to {}: put the file back from a copy, or remove the partition's line from \
-             recovery-point-offset-checkpoint to go on without what is missing",
+            "the segment ends at offset {end}, but the log was synced up to offset {}: restore the file from a \
+             backup or replica, or remove the partition's line from recovery-point-offset-checkpoint to continue \
+             without the missing records",
             self.recovery_point
         );
         Err(corruption_error(self.partition_dir.file(segment.base, "log"), segment.size, reason))

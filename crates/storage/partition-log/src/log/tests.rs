@@ -127,7 +127,7 @@ fn read_respects_upper_bound_and_never_splits_first_batch() {
     assert_eq!(
         log.read(Offset(3), Offset(6), 1, false).unwrap().len,
         0,
-        "a reader can do nothing with a part of a batch"
+        "a partial first batch should not be returned"
     );
     assert_eq!(log.read(Offset(6), Offset(6), 100, true).unwrap().len, 0);
 }
@@ -179,7 +179,7 @@ fn retention_by_size_time_and_log_start() {
     log.reconfigure(LogConfig { retention_bytes: 4_000, retention_ms: -1, ..log.config().clone() });
     assert!(
         log.apply_retention(Timestamp(0), Offset::ZERO).unwrap().is_none(),
-        "R27: nothing above the high watermark goes"
+        "R27: retention should delete nothing above the high watermark"
     );
     let deletion = log.apply_retention(Timestamp(0), log.log_end()).unwrap().unwrap();
     assert!(deletion.paths.iter().all(|path| path.to_str().unwrap().ends_with(".deleted")));
@@ -274,7 +274,7 @@ fn corruption_below_recovery_point_is_reported_not_truncated() {
     bytes[70] ^= 1;
     disk.overwrite(&file, &bytes);
     assert!(matches!(reopen(&disk, false, end), Err(LogError::Corrupt { .. })));
-    assert_eq!(disk.read(&file).unwrap().unwrap(), bytes, "nothing was touched");
+    assert_eq!(disk.read(&file).unwrap().unwrap(), bytes, "the corrupt file should be unchanged");
 }
 
 #[test]
@@ -393,7 +393,7 @@ proptest! {
     #[test]
     fn acknowledged_records_survive_power_loss(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u8>()), 1..60)) {
         let (confirmed, end, found) = run_until_power_loss(seed, &steps, true);
-        let found = found.expect("recovery succeeds");
+        let found = found.expect("recovery should succeed");
         prop_assert!(found.len() as i64 >= confirmed.0);
         prop_assert!(found.len() as i64 <= end.0);
         prop_assert_eq!(&found, &(0..found.len() as i64).collect::<Vec<_>>());
@@ -407,7 +407,7 @@ fn negative_control_records_are_lost_without_directory_sync() {
         let (confirmed, _, found) = run_until_power_loss(seed, &steps, false);
         found.map_or(true, |found| (found.len() as i64) < confirmed.0)
     });
-    assert!(lost, "the test above cannot see a missing folder sync");
+    assert!(lost, "the power loss test should detect a missing directory sync");
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl Log {
     /// new records would be below the log start offset on the next open. Segments are removed from the front, because
     /// without its last segment the log would appear to have lost synced data.
     pub(super) fn reset_to_log_start(&mut self, offset: Offset) -> Result<(), LogError> {
-        let last = self.segments.pop().expect("a log has a segment");
+        let last = self.segments.pop().expect("a log should have at least one segment");
         for segment in std::mem::take(&mut self.segments) {
             self.remove_segment(segment)?;
         }
@@ -141,7 +141,7 @@ impl Log {
         self.record_truncation(base, position)?;
         self.drop_segments_from(at + 1, &mut 0)?;
         if position < self.segments[at].size {
-            let mut segment = self.segments.pop().expect("the segment that was searched exists");
+            let mut segment = self.segments.pop().expect("the searched segment should exist");
             let truncated = self.truncate_segment(&mut segment, position);
             self.segments.push(segment);
             truncated?;
@@ -150,7 +150,7 @@ impl Log {
         self.find_end()?;
         if self.log_end > offset {
             // The only sign of a corrupt index is that the batch was not where it pointed.
-            let reason = format!("the log cannot be cut at offset {offset}: its index leads past it");
+            let reason = format!("cannot truncate the log to offset {offset}: the index points past it");
             return Err(corruption_error(log_path, 0, reason));
         }
         self.recovery_point = self.recovery_point.min(self.log_end);

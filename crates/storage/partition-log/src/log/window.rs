@@ -38,7 +38,7 @@ impl Log {
                 AppendError::Offline(error)
             }
             ReadError::Corrupt(error) => AppendError::CorruptLog(error),
-            ReadError::OutOfRange { .. } => unreachable!("batches are looked up by position"),
+            ReadError::OutOfRange { .. } => unreachable!("lookups by position cannot be out of range"),
         })?;
         self.producers.complete(id, earlier.into_iter());
         Ok(true)

@@ -56,7 +56,7 @@ fn power_loss_keeps_synced_data_and_any_part_of_the_rest() {
     for one in [&old, &reordered, &zeros, &complete] {
         assert!(left.contains(&Some(one.clone())), "{:?} of {} is missing", one.len(), left.len());
     }
-    assert!(left.iter().flatten().all(|bytes| bytes[..512] == [1; 512]), "a sector that nobody wrote to has changed");
+    assert!(left.iter().flatten().all(|bytes| bytes[..512] == [1; 512]), "an unwritten sector changed");
 }
 
 #[test]
@@ -99,9 +99,9 @@ fn sync_after_failed_sync_falsely_succeeds() {
         disk.inject(DiskFault::Sync, 0);
         assert!(file.sync_data().is_err());
         file.sync_data().unwrap();
-        assert_eq!(read(disk, FILE_A).unwrap(), b"lost", "the page cache still has it");
+        assert_eq!(read(disk, FILE_A).unwrap(), b"lost", "the data should still be in the page cache");
     });
-    assert!(left.contains(&Some(Vec::new())), "a sync after a failed one must not make up for it");
+    assert!(left.contains(&Some(Vec::new())), "a later sync must not recover what a failed sync lost");
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn injected_write_and_read_faults_trigger() {
     disk.limit_free_space(Some(2));
     let full = file.write_all_at(&[b"abc"], 5).unwrap_err();
     assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
-    assert_eq!(read(&disk, FILE_A).unwrap(), b"01234ab", "what there was room for is written");
+    assert_eq!(read(&disk, FILE_A).unwrap(), b"01234ab", "the bytes that fit should be written");
     file.write_all_at(&[b"x"], 0).unwrap();
 }
 
@@ -130,7 +130,7 @@ fn power_loss_can_occur_between_any_two_operations() {
     file.write_all_at(&[b"new"], 0).unwrap();
     assert!(disk.take_crashed_disk().is_none());
     file.sync_data().unwrap();
-    let crashed = disk.take_crashed_disk().expect("the power was cut");
+    let crashed = disk.take_crashed_disk().expect("the power loss should have occurred");
     assert!([&b"old"[..], b"new", b"nld", b"ned"].contains(&&*read(&crashed, FILE_A).unwrap()));
-    assert_eq!(read(&disk, FILE_A).unwrap(), b"new", "who goes on does not notice");
+    assert_eq!(read(&disk, FILE_A).unwrap(), b"new", "the running disk should be unaffected");
 }

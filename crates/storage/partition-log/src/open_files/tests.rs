@@ -174,7 +174,7 @@ fn idle_log_holds_no_open_file() {
     many.logs.iter_mut().for_each(Log::release_files);
     assert_eq!(many.open(), 0);
     many.append_to_each();
-    assert!(many.open() <= FILES_MAX, "what was let go leaves room");
+    assert!(many.open() <= FILES_MAX, "released files should not count toward the limit");
 }
 
 /// Creates a log with five open segments.
@@ -208,7 +208,7 @@ fn deleted_segment_is_closed_despite_recent_use() {
         "three segments of four files, the first without a snapshot"
     );
     deletion.remove(many.disk.as_ref()).unwrap();
-    assert_eq!(many.open(), 2, "the segments that are left");
+    assert_eq!(many.open(), 2, "only the remaining segments should be open");
     assert_eq!(marked(&many), 0);
 }
 
@@ -238,7 +238,7 @@ fn deleted_log_releases_its_files() {
     assert!(deletion.is_read() && log.read_slice(&slice).is_ok());
     deletion.remove(many.disk.as_ref()).unwrap();
     assert!(many.disk.names(&renamed).is_err());
-    assert_eq!(many.open(), 0, "while log and reader are still there");
+    assert_eq!(many.open(), 0, "the files should be closed even though the log and reader still exist");
 }
 
 #[test]

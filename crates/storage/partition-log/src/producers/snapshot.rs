@@ -61,8 +61,8 @@ impl ProducerStates {
     }
 
     fn load(&mut self, raw: &[u8]) {
-        let long = |at: usize| i64::from_be_bytes(raw[at..at + 8].try_into().expect("eight bytes"));
-        let int = |at: usize| i32::from_be_bytes(raw[at..at + 4].try_into().expect("four bytes"));
+        let long = |at: usize| i64::from_be_bytes(raw[at..at + 8].try_into().expect("the slice should be eight bytes"));
+        let int = |at: usize| i32::from_be_bytes(raw[at..at + 4].try_into().expect("the slice should be four bytes"));
         let id = ProducerId(long(0));
         let mut entry = ProducerEntry::new(ProducerEpoch(i16::from_be_bytes([raw[8], raw[9]])));
         let (last_sequence, last_offset, delta) = (int(10), long(14), int(22));

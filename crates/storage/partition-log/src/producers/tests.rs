@@ -71,7 +71,7 @@ fn snapshot_round_trips_and_corruption_is_detected() {
         let mut bad = bytes.clone();
         bad[at] ^= 1;
         assert_eq!(ProducerStates::from_snapshot(&bad), None, "byte {at}");
-        assert_eq!(ProducerStates::from_snapshot(&bytes[..at]), None, "cut at {at}");
+        assert_eq!(ProducerStates::from_snapshot(&bytes[..at]), None, "truncated at {at}");
     }
 }
 
@@ -113,7 +113,7 @@ fn idle_producer_expires() {
         states.expire(instant_at(1_000_999), 1_000);
         states.apply(&batch(1), None, NOW);
         states.expire(instant_at(1_001_500), 1_000);
-        assert!(states.check(&batch(1)).unwrap().is_some(), "a retry is known");
+        assert!(states.check(&batch(1)).unwrap().is_some(), "a retry should be recognized as a duplicate");
         states.on_duplicate(ProducerId(7), NOW);
         states.expire(instant_at(1_002_600), 1_000);
         states.expire(instant_at(1_003_599), 1_000);
@@ -150,7 +150,11 @@ fn snapshot_stores_activity_time_not_record_timestamp() {
     states.on_duplicate(ProducerId(7), later);
     assert_eq!(stored_time(&states), Some(later));
     let states = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
-    assert_eq!(stored_time(&states), Some(later), "written again without a word of the producer");
+    assert_eq!(
+        stored_time(&states),
+        Some(later),
+        "the time should survive a snapshot rewrite without producer activity"
+    );
 }
 
 /// Returns the header of a transactional batch. In these tests, as with a real coordinator, markers carry the bumped
@@ -169,14 +173,18 @@ fn batch_arriving_after_transaction_end_is_rejected() {
     let producer = ProducerId(7);
     let mut states = ProducerStates::default();
     let guard = states.new_transaction(producer, ProducerEpoch(0), false).unwrap();
-    assert!(guard.is_some(), "the coordinator has to know");
+    assert!(guard.is_some(), "the transaction should need verification by the coordinator");
     assert_eq!(
         states.check_transaction(&transactional(0, 0, 0), None),
         Err(ProducerStateError::NoTransaction { id: producer })
     );
     assert_eq!(states.check_transaction(&transactional(0, 0, 0), guard), Ok(()));
     states.apply(&transactional(0, 0, 0), None, NOW);
-    assert_eq!(states.new_transaction(producer, ProducerEpoch(0), false), Ok(None), "it has written here");
+    assert_eq!(
+        states.new_transaction(producer, ProducerEpoch(0), false),
+        Ok(None),
+        "a transaction that has written to the log should need no verification"
+    );
     assert_eq!(states.check_transaction(&transactional(0, 1, 1), None), Ok(()));
     // If the client keeps its epoch, only the marker separates the two transactions.
     let guard = ProducerStates::default().new_transaction(producer, ProducerEpoch(0), false).unwrap();
@@ -184,9 +192,9 @@ fn batch_arriving_after_transaction_end_is_rejected() {
     assert_eq!(
         states.check_transaction(&transactional(0, 1, 2), guard),
         Err(ProducerStateError::NoTransaction { id: producer }),
-        "it was asked about the transaction before"
+        "a guard from the previous transaction should be rejected"
     );
-    assert_eq!(states.check_transaction(&transactional(0, 0, 2), None), Ok(()), "a retry is answered again");
+    assert_eq!(states.check_transaction(&transactional(0, 0, 2), None), Ok(()), "a retry should be accepted");
     let guard = states.new_transaction(producer, ProducerEpoch(0), false).unwrap();
     assert_eq!(states.check_transaction(&transactional(0, 1, 2), guard), Ok(()));
     // If the epoch is bumped, the old one is fenced.
@@ -219,14 +227,22 @@ fn duplicate_marker_does_not_end_next_transaction() {
     assert_eq!(states.check_marker(producer, ProducerEpoch(1), 3, true), Ok(true));
     states.apply(&marker(1, 1), Some((3, true)), NOW);
     states.apply(&transactional(1, 0, 2), None, NOW);
-    assert_eq!(states.check_marker(producer, ProducerEpoch(1), 3, true), Ok(false), "it is there");
+    assert_eq!(
+        states.check_marker(producer, ProducerEpoch(1), 3, true),
+        Ok(false),
+        "the marker should count as already written"
+    );
     assert!(matches!(
         states.check_marker(producer, ProducerEpoch(0), 3, false),
         Err(ProducerStateError::Fenced { .. })
     ));
     let old = states.check_marker(producer, ProducerEpoch(2), 2, true);
     assert!(matches!(old, Err(ProducerStateError::CoordinatorFenced { current: 3, actual: 2, .. })));
-    assert_eq!(states.check_marker(producer, ProducerEpoch(1), 3, false), Ok(true), "an operator ends it by hand");
+    assert_eq!(
+        states.check_marker(producer, ProducerEpoch(1), 3, false),
+        Ok(true),
+        "an operator should be able to end the transaction manually"
+    );
 }
 
 #[test]
@@ -241,7 +257,11 @@ fn non_transactional_batch_is_rejected_during_open_transaction() {
 fn unknown_producer_with_bumped_epoch_must_start_at_sequence_zero() {
     let states = ProducerStates::default();
     let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), false).unwrap();
-    assert_eq!(states.check_transaction(&transactional(0, 4, 0), guard), Ok(()), "its epoch may be older than the log");
+    assert_eq!(
+        states.check_transaction(&transactional(0, 4, 0), guard),
+        Ok(()),
+        "the producer's epoch may predate the log, so any sequence should be accepted"
+    );
     let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), true).unwrap();
     assert!(matches!(
         states.check_transaction(&transactional(0, 4, 0), guard),

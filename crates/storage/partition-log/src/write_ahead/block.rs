@@ -60,7 +60,7 @@ impl WalControlRecord {
 }
 
 fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+    u64::from_be_bytes(bytes[at..at + 8].try_into().expect("the slice should be eight bytes"))
 }
 
 /// Starts an empty block, reusing `buffer`.
@@ -75,7 +75,7 @@ pub(super) fn seal(buffer: &mut [u8], generation: u64, block: u64) {
     buffer[..8].copy_from_slice(MAGIC);
     buffer[8..16].copy_from_slice(&generation.to_be_bytes());
     buffer[16..24].copy_from_slice(&block.to_be_bytes());
-    let len = u32::try_from(buffer.len()).expect("a group commit is smaller than a write-ahead area");
+    let len = u32::try_from(buffer.len()).expect("a group commit should be smaller than a write-ahead area");
     buffer[24..CRC_POSITION].copy_from_slice(&len.to_be_bytes());
     let crc = checksum(buffer);
     buffer[CRC_POSITION..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
@@ -90,7 +90,7 @@ fn checksum(block: &[u8]) -> u32 {
 fn put_key(buffer: &mut Vec<u8>, kind: u8, key: &WriteAheadKey, base: Offset, position: u64) {
     buffer.push(kind);
     buffer.extend_from_slice(&key.topic_id.0.to_be_bytes());
-    let len = u16::try_from(key.dir_name.len()).expect("a directory name has at most 255 bytes");
+    let len = u16::try_from(key.dir_name.len()).expect("a directory name should be at most 255 bytes");
     buffer.extend_from_slice(&len.to_be_bytes());
     buffer.extend_from_slice(key.dir_name.as_bytes());
     buffer.extend_from_slice(&base.0.to_be_bytes());
@@ -139,9 +139,9 @@ pub(super) fn read(bytes: &[u8], generation: u64, block: u64, verify: bool) -> O
     if !header.starts_with(MAGIC) || read_u64(header, 8) != generation || read_u64(header, 16) != block {
         return None;
     }
-    let len = u32::from_be_bytes(header[24..CRC_POSITION].try_into().expect("four bytes")) as usize;
+    let len = u32::from_be_bytes(header[24..CRC_POSITION].try_into().expect("the slice should be four bytes")) as usize;
     let block_bytes = bytes.get(..len).filter(|block_bytes| block_bytes.len() >= HEADER_BYTES)?;
-    let crc = u32::from_be_bytes(header[CRC_POSITION..].try_into().expect("four bytes"));
+    let crc = u32::from_be_bytes(header[CRC_POSITION..].try_into().expect("the slice should be four bytes"));
     (!verify || checksum(block_bytes) == crc)
         .then(|| (&block_bytes[HEADER_BYTES..], len.next_multiple_of(ALIGN as usize)))
 }

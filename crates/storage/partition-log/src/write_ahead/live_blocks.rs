@@ -108,7 +108,7 @@ fn check_no_later_block(
             return Err(corruption_error(file, run.end, &reason));
         }
         if torn > MAX_TORN_BLOCKS {
-            return Err(corruption_error(file, run.end, "more blocks are not whole than a power cut leaves"));
+            return Err(corruption_error(file, run.end, "more blocks are torn than a power loss can explain"));
         }
     }
     Ok(())

@@ -125,7 +125,7 @@ fn many_dirty_segments_cost_one_sync() {
     assert_eq!(
         commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
         Committed::FileSystem,
-        "much is not written twice"
+        "a large commit should not be written twice"
     );
 }
 
@@ -143,7 +143,7 @@ fn small_single_segment_rounds_use_write_ahead_only_when_busy() {
     assert!((0..40).all(|_| round_after(10, 10) == Committed::Files));
     let close: Vec<Committed> = (0..20).map(|_| round_after(1, 10)).collect();
     assert_eq!((close[0], close[19]), (Committed::Files, Committed::WriteAhead));
-    assert_eq!(round_after(1, 65_000), Committed::Files, "much is not written twice");
+    assert_eq!(round_after(1, 65_000), Committed::Files, "a large commit should not be written twice");
     assert_eq!(round_after(10, 10), Committed::Files);
 }
 
@@ -159,14 +159,14 @@ fn file_size_is_bounded_and_space_is_reused() {
             retired += usize::from(write_ahead.retire_area().unwrap());
         }
     }
-    assert_eq!(passed_by, 0, "there was always room");
+    assert_eq!(passed_by, 0, "every commit should fit in the write-ahead file");
     assert!(retired > 5);
     assert!(file(&disk).len() as u64 <= FIRST_AREA_POSITION + 2 * TEST_AREA_BYTES);
     for _ in 0..100 {
         append(&mut logs, 200);
         passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
     }
-    assert!(passed_by > 0, "a full file that nobody retires is passed by");
+    assert!(passed_by > 0, "a full write-ahead file that is never retired should be bypassed");
     assert!(write_ahead.retire_area().unwrap() && write_ahead.is_empty());
     write_ahead.remove().unwrap();
     assert!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_none());
@@ -187,7 +187,7 @@ fn failed_write_ahead_sync_is_not_retried() {
         let before = disk.operations();
         assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err());
         assert!(write_ahead.retire_area().is_err() && write_ahead.remove().is_err());
-        assert_eq!(disk.operations(), before, "a second sync would succeed and lie");
+        assert_eq!(disk.operations(), before, "a failed sync must not be retried, because it would falsely succeed");
     }
 }
 
@@ -310,7 +310,7 @@ fn nothing_is_retired_after_failed_segment_sync() {
         replay(&after, Path::new("/d")).unwrap();
         let dir = Path::new("/d").join("t-0");
         let (log, _) = Log::open(Arc::new(after), options(dir, Offset::ZERO, false)).unwrap();
-        assert!(log.log_end() >= Offset(1), "seed {seed}: what was confirmed is lost");
+        assert!(log.log_end() >= Offset(1), "seed {seed}: acknowledged records were lost");
     }
 }
 
@@ -325,7 +325,7 @@ fn concurrent_sync_failure_fails_round() {
         Ok(())
     });
     assert!(done.is_err());
-    assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err(), "and of every one after it");
+    assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err(), "every later commit should fail too");
 }
 
 /// Commits one more record through the write-ahead file, simulates a power loss, and returns whether the first log is

@@ -147,7 +147,7 @@ impl Manifest {
             encryption: self.encryption.clone(),
             remote_log_segment_metadata: self.metadata.clone(),
         };
-        serde_json::to_vec(&json).expect("a manifest serializes to JSON")
+        serde_json::to_vec(&json).expect("a manifest should serialize to JSON")
     }
 
     /// Parses a manifest.
@@ -159,7 +159,7 @@ impl Manifest {
         let invalid = |reason: String| ObjectDecodeError::Manifest(reason);
         let json: Json = serde_json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
         if json.version != "1" {
-            return Err(invalid(format!("it has version {}, and not 1", json.version)));
+            return Err(invalid(format!("unsupported version {}; expected 1", json.version)));
         }
         let chunks = chunks(json.chunk_index).map_err(invalid)?;
         let JsonIndexes { offset, timestamp, producer_snapshot, leader_epoch, transaction } = json.segment_indexes;
@@ -232,7 +232,7 @@ fn encode_chunk_sizes(ends: &[u64]) -> String {
         bytes.extend_from_slice(&last.to_be_bytes());
     }
     let packed = zstd::bulk::compress(&bytes, zstd::DEFAULT_COMPRESSION_LEVEL);
-    STANDARD.encode(packed.expect("compressing a small in-memory buffer succeeds"))
+    STANDARD.encode(packed.expect("compressing a small in-memory buffer should succeed"))
 }
 
 /// Decodes the chunk sizes and returns each chunk's end position.

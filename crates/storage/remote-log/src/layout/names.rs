@@ -50,8 +50,8 @@ impl ObjectKeyFields {
         writer.uvarint(fields.len() as u32);
         for (tag, text) in fields {
             let mut value = Writer::default();
-            value.string(true, Some(text)).expect("an object's name is shorter than 32 KiB");
-            writer.tag(tag, value.buf.len()).expect("the same");
+            value.string(true, Some(text)).expect("an object key should be shorter than 32 KiB");
+            writer.tag(tag, value.buf.len()).expect("a tagged field should be shorter than 32 KiB");
             writer.put(&value.buf);
         }
         writer.buf.into()
@@ -104,6 +104,10 @@ mod tests {
         copy.custom_metadata = Some(reference_metadata(&tp_for(2), &copy));
         assert_eq!(object_key("tiers/", &tp_for(3), &copy, "log"), first);
         copy.custom_metadata = Some([9, 9, 9].into());
-        assert_eq!(object_key("tiers/", &tp_for(1), &copy, "log"), first, "another plug-in's note");
+        assert_eq!(
+            object_key("tiers/", &tp_for(1), &copy, "log"),
+            first,
+            "another plugin's custom metadata should be ignored"
+        );
     }
 }

@@ -68,7 +68,7 @@ fn manifests_and_indexes_match_plugin() {
     }
     let none = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(1024, 3044, 0), Indexes::default().join().1);
     let written = json(&none.to_json());
-    assert!(written["segmentIndexes"].get("transaction").unwrap().is_null(), "the plug-in asks for the field");
+    assert!(written["segmentIndexes"].get("transaction").unwrap().is_null(), "the plugin requires the field");
     assert!(written.get("encryption").is_none());
 }
 

@@ -57,7 +57,7 @@ fn upload_waits_for_copy_lag_ms_or_copy_lag_bytes() {
             .upload
             .is_some()
     };
-    assert!(copy(9, 0, -1) && copy(9, 1000, 0), "0 of either is at once");
+    assert!(copy(9, 0, -1) && copy(9, 1000, 0), "if either lag is 0, the upload should start immediately");
     assert!(!copy(1008, 1000, -1) && copy(1009, 1000, -1));
     assert!(copy(9, 1000, 200) && !copy(9, 1000, 201));
     assert!(!copy(9, -1, -1));

@@ -28,7 +28,7 @@ fn records_are_byte_identical_to_kafka() {
 #[test]
 fn segment_lifecycle_has_four_records() {
     let all = golden_records();
-    let Event::SegmentAdded(segment) = &all[0].2 else { panic!("the first record begins a copy") };
+    let Event::SegmentAdded(segment) = &all[0].2 else { panic!("the first record should start an upload") };
     assert_eq!((segment.first_offset, segment.last_offset, segment.bytes), (Offset(0), Offset(22), 661));
     assert_eq!(segment.epochs, [(LeaderEpoch(0), Offset(0))]);
     assert!(!segment.has_aborted);

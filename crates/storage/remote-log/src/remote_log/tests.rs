@@ -72,7 +72,7 @@ fn segments_with_divergent_epochs_are_not_read() {
     assert_eq!(
         log.find(Offset(60), &LeaderEpochHistory::default()),
         None,
-        "without epochs nothing is known to be the log's"
+        "without leader epochs, no segment should match the log"
     );
 }
 

@@ -142,7 +142,7 @@ fn read_returns_batches_before_failed_chunk() {
         assert_eq!(reader.read(&copied, Offset(0), 1 << 20, true).await.unwrap().len(), 1_000);
         let split_batch = 1_000 / (file.0.len() / 20);
         let next = reader.read(&copied, Offset(2 * split_batch as i64), 1 << 20, true).await;
-        assert!(next.is_err(), "the read that gets nowhere tells of the fault: {next:?}");
+        assert!(next.is_err(), "a read that makes no progress should return the error: {next:?}");
     });
 }
 
@@ -272,7 +272,7 @@ fn encrypted_segment_is_readable_only_with_its_key_pair() {
             damaged[40] ^= 1;
             std::fs::write(scratch.join(&log), damaged).unwrap();
             let error = with(Some(keys("new", None))).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
-            assert!(error.to_string().contains("not what was encrypted"), "{error}");
+            assert!(error.to_string().contains("authentication failed during decryption"), "{error}");
         }
     });
 }

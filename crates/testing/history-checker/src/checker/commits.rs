@@ -41,7 +41,7 @@ pub(super) fn check(history: &[Event], report: &mut CheckReport) {
         }
         for (promised, observed) in find_regressions(register.acked, register.observations) {
             report.add(AnomalyKind::CommitRegressed, || {
-                format!("group {group}, partition {partition}: {promised} was committed, {observed} is told")
+                format!("group {group}, partition {partition}: {promised} was committed, but {observed} was returned")
             });
         }
     }

@@ -58,7 +58,7 @@ fn check_no_gaps(found: &ObservedLog<'_>, report: &mut CheckReport) {
     }
     if next != found.end {
         report.add(AnomalyKind::OffsetGap, || {
-            format!("partition {}: the last record is before {next}, the end is {}", found.partition, found.end)
+            format!("partition {}: the records end at {next}, but the log end offset is {}", found.partition, found.end)
         });
     }
 }
@@ -70,8 +70,9 @@ fn check_producer_order(found: &ObservedLog<'_>, idempotent: &HashSet<u32>, repo
         let is_first = !next.contains_key(&producer);
         let due = next.insert(producer, run.first_value.counter + run.count).unwrap_or(0);
         let partition = found.partition;
-        let describe =
-            || format!("partition {partition}, offset {}: {:?} when {due} was due", run.offset, run.first_value);
+        let describe = || {
+            format!("partition {partition}, offset {}: found {:?}, expected counter {due}", run.offset, run.first_value)
+        };
         if run.first_value.counter < due {
             report.add(AnomalyKind::Reordered, describe);
         } else if run.first_value.counter > due && idempotent.contains(&producer) && !(is_first && found.start > 0) {

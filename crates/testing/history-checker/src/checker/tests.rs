@@ -307,7 +307,7 @@ fn rejection_of_valid_request_is_detected() {
 /// Every kind of corruption of the valid history's last log is detected, at every record.
 #[test]
 fn any_corruption_of_valid_history_is_detected() {
-    let Event::Log { runs, end, .. } = valid_history()[19].clone() else { panic!("the last log") };
+    let Event::Log { runs, end, .. } = valid_history()[19].clone() else { panic!("event 19 should be the last log") };
     let records: Vec<_> =
         runs.iter().flat_map(|r| (0..r.count).map(|n| (r.first_value.producer, r.first_value.counter + n))).collect();
     let spoilt = |records: &[(u32, u64)], end: i64| {
@@ -320,10 +320,10 @@ fn any_corruption_of_valid_history_is_detected() {
         let mut without = records.clone();
         without.remove(at);
         // The last record was sent with `acks=0` and never seen, so it may be missing.
-        assert_eq!(spoilt(&without, end - 1).is_empty(), at == records.len() - 1, "record {at} cut out");
+        assert_eq!(spoilt(&without, end - 1).is_empty(), at == records.len() - 1, "record {at} removed");
         let mut twice = records.clone();
         twice.insert(at, records[at]);
-        assert!(spoilt(&twice, end + 1).contains(&AnomalyKind::Duplicate), "record {at} doubled");
+        assert!(spoilt(&twice, end + 1).contains(&AnomalyKind::Duplicate), "record {at} duplicated");
         let mut other = records.clone();
         other[at].1 += 100;
         assert!(spoilt(&other, end).contains(&AnomalyKind::UnexpectedRecord), "record {at} replaced");

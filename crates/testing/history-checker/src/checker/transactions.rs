@@ -62,7 +62,7 @@ pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
     }
     for (id, seen) in visible {
         report.add(AnomalyKind::UnexpectedRecord, || {
-            format!("{seen} records are visible of transaction {id}, which never began")
+            format!("{seen} records of transaction {id} are visible, but it never began")
         });
     }
     for (partition, input) in &history.inputs {
@@ -84,10 +84,10 @@ fn check_exactly_once(report: &mut CheckReport, partition: &str, input: &[String
                 continue;
             }
         };
-        report.add(kind, || format!("{value} in the copy {partition}"));
+        report.add(kind, || format!("{value} in output partition {partition}"));
     }
     for value in input.iter().filter(|value| !copied.contains(value)) {
-        report.add(AnomalyKind::LostWrite, || format!("{value} is missing from the copy {partition}"));
+        report.add(AnomalyKind::LostWrite, || format!("{value} is missing from output partition {partition}"));
     }
 }
 

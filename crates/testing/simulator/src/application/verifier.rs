@@ -64,11 +64,13 @@ impl WordCountVerifier {
     fn is_complete(&self, words: &Records, counts: &Records) -> Result<bool, String> {
         let mut newest = BTreeMap::<&[u8], i64>::new();
         for (word, count) in counts {
-            let count = i64::from_be_bytes(count[..].try_into().map_err(|_| "a count has 8 bytes")?);
+            let count = i64::from_be_bytes(count[..].try_into().map_err(|_| "a count should be 8 bytes")?);
             let before = newest.insert(word, count).unwrap_or(0);
             if count <= before || count > occurrences(words, word) || (self.expects_every_count && count > before + 1) {
                 let (times, word) = (occurrences(words, word), String::from_utf8_lossy(word));
-                return Err(format!("the application counts {count} after {before} for `{word}`, of {times}"));
+                return Err(format!(
+                    "the application counts {count} after {before} for `{word}`, which occurs {times} times"
+                ));
             }
         }
         Ok(newest.values().sum::<i64>() == words.len() as i64)
@@ -82,7 +84,9 @@ impl WordCountVerifier {
             let times = occurrences(words, word.as_bytes());
             match handle.query::<String, i64>(STORE, &word.to_owned()).await.map(Option::unwrap_or_default) {
                 Ok(count) if count == times => {}
-                Ok(count) if count > times => return Err(format!("a store counts {count} for `{word}`, of {times}")),
+                Ok(count) if count > times => {
+                    return Err(format!("a store counts {count} for `{word}`, which occurs only {times} times"));
+                }
                 _ => return Ok(false),
             }
         }

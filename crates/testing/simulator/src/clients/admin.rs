@@ -229,7 +229,7 @@ impl Admin {
                 // Too few brokers are currently available.
                 | ErrorCode::InvalidReplicationFactor,
             ) if cx.is_cluster => self.mark_outcome_unknown(),
-            other => cx.model.violation(format!("{change:?} was refused with {other:?}")),
+            other => cx.model.violation(format!("{change:?} failed with {other:?}")),
         }
     }
 
@@ -334,7 +334,7 @@ impl Admin {
         };
         match result {
             Ok(Some((code, id))) => self.on_change_result(cx, change, code, id),
-            Ok(None) => cx.model.violation(format!("{change:?} was answered without its topic")),
+            Ok(None) => cx.model.violation(format!("the response to {change:?} is missing its topic")),
             Err(reason) => cx.model.violation(reason),
         }
     }
@@ -345,7 +345,7 @@ impl Admin {
             Err(reason) => return cx.model.violation(reason),
         };
         let Some(partition) = response.topics.first().and_then(|topic| topic.partitions.first()) else {
-            return cx.model.violation("DeleteRecords was answered without its partition".to_owned());
+            return cx.model.violation("the DeleteRecords response is missing its partition".to_owned());
         };
         match ErrorCode::from_code(partition.error_code) {
             Some(ErrorCode::None) => {
@@ -360,7 +360,7 @@ impl Admin {
             code if is_stale_metadata_error(cx, code) => {}
             // A new leader's high watermark takes time to catch up.
             Some(ErrorCode::OffsetOutOfRange) if cx.is_cluster => {}
-            other => cx.model.violation(format!("DeleteRecords before {offset} was refused with {other:?}")),
+            other => cx.model.violation(format!("DeleteRecords before {offset} failed with {other:?}")),
         }
     }
 }
@@ -418,7 +418,8 @@ impl Client for Admin {
     }
 
     fn pending_work(&self) -> Option<String> {
-        (self.in_flight.len() > 0 || self.is_outcome_unknown).then(|| "the admin waits for a reply".to_owned())
+        (self.in_flight.len() > 0 || self.is_outcome_unknown)
+            .then(|| "the admin client is waiting for a response".to_owned())
     }
 
     fn tolerates_late_requests(&self) -> bool {

@@ -29,7 +29,7 @@ pub(crate) fn committed(data: &PartitionData<'_>, position: i64) -> Result<(Vec<
     let (mut aborted, mut entries, mut next) = (BTreeSet::new(), Vec::new(), position);
     let mut scratch = Vec::new();
     for batch in Batches::new(bytes).map_while(Result::ok) {
-        batch.verify_crc().map_err(|error| format!("a batch at {}: {error}", batch.header.base_offset))?;
+        batch.verify_crc().map_err(|error| format!("invalid batch at offset {}: {error}", batch.header.base_offset))?;
         next = next.max(batch.header.last_offset().0 + 1);
         while let Some(started) = ended.pop_if(|aborted| aborted.first_offset <= batch.header.last_offset().0) {
             aborted.insert(started.producer_id);
@@ -46,8 +46,8 @@ pub(crate) fn committed(data: &PartitionData<'_>, position: i64) -> Result<(Vec<
             } else if !is_aborted && record.offset.0 >= position {
                 let record_id = record.headers().find(|(key, _)| key == NUMBER_HEADER).and_then(|(_, value)| value);
                 let record_id =
-                    record_id.and_then(|value| value.first_chunk::<8>()).ok_or("a record without its number")?;
-                let key = record.key.and_then(|key| key.first()).ok_or("a record without its key")?;
+                    record_id.and_then(|value| value.first_chunk::<8>()).ok_or("a record is missing its number")?;
+                let key = record.key.and_then(|key| key.first()).ok_or("a record is missing its key")?;
                 let (record_id, is_tombstone) = (u64::from_be_bytes(*record_id), record.value.is_none());
                 entries.push(Entry { offset: record.offset.0, record_id, key: *key, is_tombstone });
             }
@@ -89,20 +89,20 @@ impl ReadCommittedConsumer {
             Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower) => return,
             code if is_stale_metadata_error(cx, code) => return,
             other => {
-                return cx.model.violation(format!("a Fetch of the ledger at {position} was refused with {other:?}"));
+                return cx.model.violation(format!("Fetch of the ledger topic at {position} failed with {other:?}"));
             }
         }
         match committed(data, position) {
             Ok((entries, next)) => {
                 cx.model.counts.read_committed += entries.len() as u64;
                 let found = cx.model.transactions.read(partition, &entries);
-                cx.model.check(found.map_err(|reason| format!("the ledger's partition {partition}: {reason}")));
+                cx.model.check(found.map_err(|reason| format!("ledger partition {partition}: {reason}")));
                 self.position = next;
                 if next == position {
                     self.next_partition(partitions);
                 }
             }
-            Err(reason) => cx.model.violation(format!("the ledger's partition {partition} at {position}: {reason}")),
+            Err(reason) => cx.model.violation(format!("ledger partition {partition} at {position}: {reason}")),
         }
     }
 }
@@ -127,7 +127,9 @@ impl Client for ReadCommittedConsumer {
         match decode::<FetchRequest<'_>>(frame, version) {
             Ok(response) => match response.responses.first().and_then(|topic| topic.partitions.first()) {
                 Some(data) => self.on_partition_data(cx, request, data),
-                None => cx.model.violation("a Fetch of the ledger was answered without its partition".to_owned()),
+                None => {
+                    cx.model.violation("the Fetch response for the ledger topic is missing its partition".to_owned())
+                }
             },
             Err(reason) => cx.model.violation(reason),
         }
@@ -139,6 +141,6 @@ impl Client for ReadCommittedConsumer {
     }
 
     fn pending_work(&self) -> Option<String> {
-        (self.in_flight.len() > 0).then(|| format!("{} waits for a reply", self.in_flight.name))
+        (self.in_flight.len() > 0).then(|| format!("{} is waiting for a response", self.in_flight.name))
     }
 }

@@ -175,7 +175,7 @@ impl Consumer {
                 // The session was lost along with the node.
                 return self.reset_session();
             }
-            other => return cx.model.violation(format!("a Fetch was refused with {other:?}")),
+            other => return cx.model.violation(format!("Fetch failed with {other:?}")),
         }
         self.session = if response.session_id == 0 { (0, 0) } else { (response.session_id, self.session.1 + 1) };
         if response.session_id == 0 {
@@ -186,7 +186,7 @@ impl Consumer {
                 let key = (topic.topic_id, data.partition_index);
                 match requested.get(&key) {
                     Some((position, floor)) => self.on_partition_data(cx, key, *position, *floor, data),
-                    None => cx.model.violation(format!("a Fetch was answered for {key:?}, which it had not asked for")),
+                    None => cx.model.violation(format!("the Fetch response contains {key:?}, which was not requested")),
                 }
             }
         }
@@ -211,7 +211,7 @@ impl Consumer {
             Some(ErrorCode::KafkaStorageError) => return self.reset_session(),
             code if is_stale_metadata_error(cx, code) => return,
             Some(ErrorCode::CorruptMessage) if cx.model.is_corrupt => return self.reset_session(),
-            other => return cx.model.violation(format!("a Fetch of {key:?} at {position} was refused with {other:?}")),
+            other => return cx.model.violation(format!("Fetch of {key:?} at {position} failed with {other:?}")),
         }
         let records = match &data.records {
             Records::Bytes(bytes) => read(bytes, position),
@@ -237,7 +237,9 @@ impl Consumer {
         let log = cx.model.log(key);
         if position >= log.delete_records_offset && !log.has_retention && !log.is_being_deleted && !cx.model.is_corrupt
         {
-            cx.model.violation(format!("{key:?}: offset {position}, which was read up to before, is out of range"));
+            cx.model.violation(format!(
+                "{key:?}: offset {position} is out of range, although the consumer had read up to it"
+            ));
         }
         // The log start offset may be anywhere up to this offset. Skipped records are read at the end of the run.
         let start = cx.model.log(key).delete_records_offset;
@@ -266,7 +268,7 @@ impl Consumer {
             Some(ErrorCode::OffsetNotAvailable) => cx.model.scenarios.counts.record(RiskyScenario::NotReady),
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_stale_metadata_error(cx, code) => {}
-            other => cx.model.violation(format!("ListOffsets of {key:?} was refused with {other:?}")),
+            other => cx.model.violation(format!("ListOffsets of {key:?} failed with {other:?}")),
         }
     }
 }
@@ -277,10 +279,11 @@ pub(crate) fn read(bytes: &[u8], position: i64) -> Result<Vec<(i64, u64)>, Strin
     let mut scratch = Vec::new();
     // The last batch may be incomplete.
     for batch in Batches::new(bytes).map_while(Result::ok) {
-        batch.verify_crc().map_err(|error| format!("a batch at {}: {error}", batch.header.base_offset))?;
+        batch.verify_crc().map_err(|error| format!("invalid batch at offset {}: {error}", batch.header.base_offset))?;
         for record in batch.records(&mut scratch, RECORD_BYTES_MAX).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
-            let value = record.value.and_then(|value| value.first_chunk::<8>()).ok_or("a record without its value")?;
+            let value =
+                record.value.and_then(|value| value.first_chunk::<8>()).ok_or("a record is missing its value")?;
             if record.offset.0 >= position {
                 records.push((record.offset.0, u64::from_be_bytes(*value)));
             }
@@ -311,7 +314,7 @@ impl Client for Consumer {
                     Some(listed) => {
                         self.on_listed_offset(cx, key, time, lower_bound, (listed.error_code, listed.offset))
                     }
-                    None => cx.model.violation("ListOffsets was answered without its partition".to_owned()),
+                    None => cx.model.violation("the ListOffsets response is missing its partition".to_owned()),
                 },
                 Err(reason) => cx.model.violation(reason),
             },
@@ -325,7 +328,7 @@ impl Client for Consumer {
     }
 
     fn pending_work(&self) -> Option<String> {
-        (self.in_flight.len() > 0).then(|| format!("{} waits for a reply", self.in_flight.name))
+        (self.in_flight.len() > 0).then(|| format!("{} is waiting for a response", self.in_flight.name))
     }
 }
 

@@ -105,7 +105,7 @@ fn committed(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, handle: 
             | ErrorCode::CoordinatorLoadInProgress,
         ) => cx.model.groups.on_commit_rejected(handle),
         Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::KafkaStorageError) => {}
-        other => cx.model.violation(format!("OffsetCommit was refused with {other:?}")),
+        other => cx.model.violation(format!("OffsetCommit failed with {other:?}")),
     }
     code
 }
@@ -123,12 +123,12 @@ pub(crate) fn on_offset_fetch(
         Err(reason) => return cx.model.violation(reason),
     };
     let Some(found) = response.groups.first() else {
-        return cx.model.violation("OffsetFetch was answered without its group".to_owned());
+        return cx.model.violation("the OffsetFetch response is missing its group".to_owned());
     };
     match ErrorCode::from_code(found.error_code) {
         Some(ErrorCode::None) => {}
         code if is_retriable(code) => return,
-        other => return cx.model.violation(format!("OffsetFetch was refused with {other:?}")),
+        other => return cx.model.violation(format!("OffsetFetch failed with {other:?}")),
     }
     for partition in found.topics.iter().flat_map(|topic| &topic.partitions) {
         let tag = partition.metadata.as_deref().unwrap_or_default();
@@ -279,7 +279,7 @@ impl Member {
             Some(ErrorCode::UnknownMemberId) => self.id.clear(),
             Some(ErrorCode::IllegalGeneration | ErrorCode::KafkaStorageError) => {}
             code if is_retriable(code) => {}
-            other => cx.model.violation(format!("{api} was refused with {other:?}")),
+            other => cx.model.violation(format!("{api} failed with {other:?}")),
         }
         self.state = State::Unjoined;
         self.idle_until = cx.now.plus_millis(self.rng.below(200) as i64);
@@ -419,6 +419,6 @@ impl Client for SimOffsetCommitter {
     }
 
     fn pending_work(&self) -> Option<String> {
-        (self.in_flight.len() > 0).then(|| format!("{} waits for a reply", self.in_flight.name))
+        (self.in_flight.len() > 0).then(|| format!("{} is waiting for a response", self.in_flight.name))
     }
 }

@@ -198,8 +198,7 @@ impl Producer {
             }
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => self.on_out_of_order(cx, batch, response),
             other => {
-                let reason =
-                    format!("Produce to {:?} was refused with {other:?}: {:?}", batch.key, response.error_message);
+                let reason = format!("Produce to {:?} failed with {other:?}: {:?}", batch.key, response.error_message);
                 cx.model.violation(reason);
             }
         }
@@ -249,7 +248,8 @@ impl Producer {
             if is_forgotten {
                 cx.model.log(batch.key).assume_written(&batch.values);
             } else {
-                let reason = format!("{:?}: a batch that follows its predecessor is out of order", batch.key);
+                let reason =
+                    format!("{:?}: a batch with the correct next sequence was rejected as out of order", batch.key);
                 cx.model.violation(format!("{reason}: {:?}", response.error_message));
             }
         }
@@ -309,14 +309,14 @@ impl Client for Producer {
                 }
                 Ok(response) => match ErrorCode::from_code(response.error_code) {
                     Some(ErrorCode::CoordinatorLoadInProgress) => self.back_off(cx),
-                    other => cx.model.violation(format!("InitProducerId was refused with {other:?}")),
+                    other => cx.model.violation(format!("InitProducerId failed with {other:?}")),
                 },
                 Err(reason) => cx.model.violation(reason),
             },
             SentRequest::Batch(batch) => match decode::<ProduceRequest<'_>>(frame, version) {
                 Ok(response) => match response.responses.first().and_then(|topic| topic.partition_responses.first()) {
                     Some(partition) => self.on_produce_response(cx, batch, partition),
-                    None => cx.model.violation("a Produce was answered without its partition".to_owned()),
+                    None => cx.model.violation("the Produce response is missing its partition".to_owned()),
                 },
                 Err(reason) => cx.model.violation(reason),
             },
@@ -339,6 +339,6 @@ impl Client for Producer {
 
     fn pending_work(&self) -> Option<String> {
         let count = self.in_flight.len() + self.retry_queue.len();
-        (count > 0).then(|| format!("{} waits for {count} batches to be confirmed", self.in_flight.name))
+        (count > 0).then(|| format!("{} is waiting for {count} batches to be acknowledged", self.in_flight.name))
     }
 }

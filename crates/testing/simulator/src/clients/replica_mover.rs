@@ -38,7 +38,7 @@ pub(crate) struct SimReplicaMover {
 
 impl SimReplicaMover {
     pub(crate) fn new(nodes: usize, rng: SeededRng) -> SimReplicaMover {
-        let nodes = i32::try_from(nodes).expect("a run has few nodes");
+        let nodes = i32::try_from(nodes).expect("the node count should fit in an i32");
         SimReplicaMover { rng, in_flight: InFlightRequests::new("mover".to_owned()), nodes, idle_until: Monotonic(0) }
     }
 
@@ -69,7 +69,7 @@ impl SimReplicaMover {
                 | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::UnknownTopicOrPartition,
             ) => {}
-            other => cx.model.violation(format!("a move to another log dir was refused with {other:?}")),
+            other => cx.model.violation(format!("a move to another log dir failed with {other:?}")),
         }
     }
 
@@ -145,7 +145,7 @@ impl Client for SimReplicaMover {
             (Some(ErrorCode::UnknownTopicOrPartition), _) if cx.model.log(key).is_being_deleted => {}
             (other, replicas) => {
                 let message = partition.and_then(|partition| partition.error_message.as_deref());
-                let reason = format!("a move of {key:?} to {replicas:?} was refused with {other:?}: {message:?}");
+                let reason = format!("reassignment of {key:?} to {replicas:?} failed with {other:?}: {message:?}");
                 cx.model.violation(reason);
             }
         }
@@ -157,7 +157,7 @@ impl Client for SimReplicaMover {
     }
 
     fn pending_work(&self) -> Option<String> {
-        (self.in_flight.len() > 0).then(|| "the mover waits for a reply".to_owned())
+        (self.in_flight.len() > 0).then(|| "the replica mover is waiting for a response".to_owned())
     }
 
     fn tolerates_late_requests(&self) -> bool {

@@ -102,7 +102,7 @@ impl SimShareConsumer {
                 (self.next_heartbeat, self.needs_full_heartbeat) = (cx.now.plus_millis(20), true);
                 return;
             }
-            other => return cx.model.violation(format!("ShareGroupHeartbeat was refused with {other:?}")),
+            other => return cx.model.violation(format!("ShareGroupHeartbeat failed with {other:?}")),
         }
         self.needs_full_heartbeat = false;
         self.epoch = response.member_epoch;
@@ -161,7 +161,7 @@ impl SimShareConsumer {
             Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {
                 return self.reset_session(cx);
             }
-            other => return cx.model.violation(format!("a ShareFetch was refused with {other:?}")),
+            other => return cx.model.violation(format!("ShareFetch failed with {other:?}")),
         }
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         // The response omits unchanged partitions.
@@ -171,7 +171,7 @@ impl SimShareConsumer {
         }
         if data.error_code != 0 {
             let (code, message) = (ErrorCode::from_code(data.error_code), data.error_message.as_deref());
-            return cx.model.violation(format!("a ShareFetch of {key:?} was refused with {code:?}: {message:?}"));
+            return cx.model.violation(format!("ShareFetch of {key:?} failed with {code:?}: {message:?}"));
         }
         self.on_partition_data(cx, key, request, &data);
     }
@@ -195,7 +195,9 @@ impl SimShareConsumer {
         for acquired in &data.acquired_records {
             let (first, last) = (acquired.first_offset, acquired.last_offset);
             if let Some(missing) = (first..=last).find(|offset| offsets.binary_search(offset).is_err()) {
-                return cx.model.violation(format!("{key:?}: {missing} is given, and not in the answer"));
+                return cx.model.violation(format!(
+                    "{key:?}: offset {missing} was acquired, but its record is not in the response"
+                ));
             }
             let moment = (cx.step, cx.now);
             let delivered = cx.model.share_group.on_acquired(
@@ -294,7 +296,7 @@ impl SimShareConsumer {
                 self.reset_session(cx)
             }
             code if is_retriable(cx, code) => self.reset_session(cx),
-            other => cx.model.violation(format!("a ShareAcknowledge of {key:?} was refused with {other:?}")),
+            other => cx.model.violation(format!("ShareAcknowledge of {key:?} failed with {other:?}")),
         }
     }
 
@@ -357,7 +359,8 @@ impl Client for SimShareConsumer {
 
     fn pending_work(&self) -> Option<String> {
         let is_done = !self.assigned.is_empty() && self.assigned.iter().all(|key| self.empty.contains(key));
-        (!is_done)
-            .then(|| format!("{} has not come to the end of its share: {:?}", self.in_flight.name, self.undelivered))
+        (!is_done).then(|| {
+            format!("{} has not finished consuming its partitions: {:?}", self.in_flight.name, self.undelivered)
+        })
     }
 }

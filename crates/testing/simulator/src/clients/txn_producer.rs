@@ -181,11 +181,7 @@ impl SimTxnProducer {
         } else if is_retriable(code) {
             self.back_off(cx);
         } else {
-            cx.model.violation(format!(
-                "{}: InitProducerId was refused with {:?}",
-                self.id,
-                ErrorCode::from_code(code)
-            ));
+            cx.model.violation(format!("{}: InitProducerId failed with {:?}", self.id, ErrorCode::from_code(code)));
         }
     }
 
@@ -211,7 +207,7 @@ impl SimTxnProducer {
             // As in Kafka, a leader may still contact a former coordinator that never saw this transactional ID.
             Some(ErrorCode::InvalidProducerIdMapping) if cx.is_cluster => current.should_commit = Some(false),
             _ if is_retriable(code) => self.back_off(cx),
-            other => cx.model.violation(format!("{}: Produce was refused with {other:?}", self.id)),
+            other => cx.model.violation(format!("{}: Produce failed with {other:?}", self.id)),
         }
     }
 
@@ -237,7 +233,7 @@ impl SimTxnProducer {
                 self.on_txn_complete(cx, number, false);
             }
             _ if is_retriable(code) => self.back_off(cx),
-            other => cx.model.violation(format!("{}: EndTxn was refused with {other:?}", self.id)),
+            other => cx.model.violation(format!("{}: EndTxn failed with {other:?}", self.id)),
         }
     }
 
@@ -249,7 +245,7 @@ impl SimTxnProducer {
         let is_late = latest >= current.started_at.plus_millis(i64::from(TIMEOUT_MS));
         if !is_late && !self.may_have_stale_init && !cx.had_disk_fault {
             let code = ErrorCode::from_code(code);
-            cx.model.violation(format!("{}: transaction {} was refused with {code:?}", self.id, current.number));
+            cx.model.violation(format!("{}: transaction {} failed with {code:?}", self.id, current.number));
         }
     }
 
@@ -304,7 +300,7 @@ impl Client for SimTxnProducer {
             }),
             SentRequest::Batch => decode::<ProduceRequest<'_>>(frame, version).and_then(|response| {
                 let response = response.responses.first().and_then(|topic| topic.partition_responses.first());
-                let code = response.ok_or("a Produce was answered without its partition")?.error_code;
+                let code = response.ok_or("the Produce response is missing its partition")?.error_code;
                 self.on_produce_response(cx, code);
                 Ok(())
             }),
@@ -318,6 +314,6 @@ impl Client for SimTxnProducer {
     }
 
     fn pending_work(&self) -> Option<String> {
-        self.current.as_ref().map(|current| format!("{} waits for the end of transaction {}", self.id, current.number))
+        self.current.as_ref().map(|current| format!("{} is waiting for transaction {} to end", self.id, current.number))
     }
 }

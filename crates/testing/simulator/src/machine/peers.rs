@@ -59,7 +59,7 @@ pub(crate) struct ProcessTransport {
 impl PeerTransport for ProcessTransport {
     fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
         match self.process.strong_count() {
-            0 => on_response(Err(PeerError::Disconnected("the process has ended".to_owned()))),
+            0 => on_response(Err(PeerError::Disconnected("the process has exited".to_owned()))),
             _ => self.inner.send(to, request, on_response),
         }
     }
@@ -110,7 +110,7 @@ struct SimPeerChannel {
 
 impl std::fmt::Debug for SimPeerChannel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "lane {} of machine {}", self.channel, self.from)
+        write!(f, "channel {} of machine {}", self.channel, self.from)
     }
 }
 
@@ -298,16 +298,16 @@ impl SimNetwork {
     fn receive_response(&mut self, conn_key: PeerConnectionKey) {
         let Some(line) = self.connections.get_mut(&conn_key) else { return };
         let Some(frame) = line.connection.as_mut().and_then(SimConnection::receive) else {
-            return self.end(conn_key, &PeerError::Disconnected("the connection ended".to_owned()));
+            return self.end(conn_key, &PeerError::Disconnected("the connection was closed".to_owned()));
         };
         let InFlightPeerRequest { key, version, on_response, .. } =
-            line.in_flight.pop_front().expect("a reply has its request");
+            line.in_flight.pop_front().expect("a response should have a matching request");
         let mut reader = Reader::new(&frame);
         let header = frame::decode_response_header(&mut reader, key, version);
         let body = frame[frame.len() - reader.remaining()..].to_vec();
         if key == ApiKey::AlterPartition {
             let response = AlterPartitionResponse::decode(&mut reader, version);
-            let response = response.expect("a node's response can be read");
+            let response = response.expect("a node's response should decode");
             self.isr_rejections += u64::from(response.has_error());
         }
         on_response(header.map(|_| body.into()).map_err(|error| PeerError::Disconnected(error.to_string())));
@@ -375,7 +375,7 @@ impl SimNetwork {
         line.correlation += 1;
         let frame = request.frame(line.correlation, &format!("machine-{from}"));
         if let Some(connection) = &mut line.connection {
-            connection.send(frame.expect("a node's requests fit into frames"));
+            connection.send(frame.expect("a node's requests should fit in a frame"));
         }
         let deadline = now.plus_millis(i64::try_from(request.timeout.as_millis()).unwrap_or(i64::MAX));
         line.in_flight.push_back(InFlightPeerRequest {

@@ -52,7 +52,7 @@ impl ReplicationInvariants {
         let offset = image.provenance().offset;
         let first = self.images.entry(offset).or_insert_with(|| Arc::clone(image));
         if first.topics() != image.topics() || !first.brokers().eq(image.brokers()) {
-            return Err(format!("I7: node {} has other metadata at offset {offset} than another had", at + 1));
+            return Err(format!("I7: node {} has different metadata at offset {offset} than another node", at + 1));
         }
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
@@ -60,7 +60,7 @@ impl ReplicationInvariants {
                     partition.replicas.len() == 1;
                 if !has_valid_elr(partition) || !candidates_are_replicas(partition) {
                     return Err(format!(
-                        "I8: replicas, ISR and ELR of {}-{index} do not fit: {partition:?}",
+                        "I8: the replicas, ISR and ELR of {}-{index} are inconsistent: {partition:?}",
                         topic.name()
                     ));
                 }
@@ -91,12 +91,18 @@ impl ReplicationInvariants {
         let is_candidate = candidates.clone().any(|candidate| *candidate == node);
         if is_candidate && !is_loss_unknown && view.log_end.0 < promised.end {
             let (end, confirmed) = (view.log_end, promised.end);
-            return Err(format!("I3: node {} ends at {end}, {confirmed} is confirmed, and {newest:?}", at + 1));
+            return Err(format!(
+                "I3: the log of node {} ends at {end}, but records up to {confirmed} are acknowledged and it is a leader candidate in {newest:?}",
+                at + 1
+            ));
         }
         let may_commit = !view.maximal_isr.is_empty() && view.leader_epoch == newest.leader_epoch;
         let is_no_older = newest.partition_epoch >= view.partition_epoch;
         if may_commit && is_no_older && !candidates.all(|node| view.maximal_isr.contains(node)) {
-            return Err(format!("I4: the leader waits for {:?}, and {newest:?}", view.maximal_isr));
+            return Err(format!(
+                "I4: the leader waits only for {:?}, not for all leader candidates in {newest:?}",
+                view.maximal_isr
+            ));
         }
         Ok(())
     }
@@ -112,7 +118,9 @@ impl ReplicationInvariants {
             // replica.
             let exists = self.images.last_key_value().is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
             if exists && disks < if promised.had_single_replica { 1 } else { MIN_ISR } {
-                return Err(format!("I10: {key:?} is confirmed up to {end}, and that is on {disks} disks"));
+                return Err(format!(
+                    "I10: {key:?} is acknowledged up to {end}, but those records are on only {disks} disks"
+                ));
             }
         }
         let published = self.images.last_key_value().map_or(Offset::ZERO, |(offset, _)| offset.plus(1));

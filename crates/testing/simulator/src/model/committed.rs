@@ -49,22 +49,22 @@ impl Committed {
         let before = self.statuses.remove(&node).unwrap_or_else(|| now.clone());
         if epoch < before.epoch || high_watermark < before.high_watermark {
             let was = format!("epoch {} and high watermark {}", before.epoch, before.high_watermark);
-            return Err(format!("I9: node {node} goes back from {was} to {epoch} and {high_watermark}"));
+            return Err(format!("I9: node {node} regressed from {was} to {epoch} and {high_watermark}"));
         }
         // Only a snapshot fetched from another node moves the log start offset past the previous log end offset.
         if now.leader == node && log_start > before.log_end {
-            return Err(format!("I9: node {node} leads, and has loaded a snapshot that ends at {log_start}"));
+            return Err(format!("I9: node {node} is the leader, but has loaded a snapshot that ends at {log_start}"));
         }
         let (committed, committed_in) = self.metadata;
         if now.leader == node && epoch >= committed_in && log_end < committed {
-            return Err(format!("I9: node {node} leads a log that ends at {log_end}, and {committed} was committed"));
+            return Err(format!("I9: the log of leader {node} ends at {log_end}, but {committed} was committed"));
         }
         if now.leader == node && high_watermark > committed {
             // The voters may have changed in the same step. At a run's first check, the other nodes are not known yet.
             let is_backed = self.has_majority(&before, high_watermark) || self.has_majority(&now, high_watermark);
             if high_watermark > before.high_watermark && !is_backed {
                 return Err(format!(
-                    "I9: node {node} commits {high_watermark}, and logs end at {:?}",
+                    "I9: node {node} committed {high_watermark} without a majority; the logs end at {:?}",
                     self.max_end_offsets
                 ));
             }

@@ -97,14 +97,14 @@ impl Groups {
         if offset == -1 {
             return match floor {
                 None => Ok(()),
-                Some(_) => Err(format!("{name}: a committed offset is gone")),
+                Some(_) => Err(format!("{name}: a committed offset was lost")),
             };
         }
         let Some(commit) = commits.iter().find(|commit| commit.tag == tag && commit.offset == offset) else {
             return Err(format!("{name}: offset {offset} ({tag}) was never committed"));
         };
         if commit.is_rejected {
-            return Err(format!("{name}: a refused commit of offset {offset} ({tag}) is there"));
+            return Err(format!("{name}: a rejected commit of offset {offset} ({tag}) is visible"));
         }
         let is_older = commit.acked_step.is_some_and(|confirmed| floor.is_some_and(|floor| confirmed < floor));
         if is_older {

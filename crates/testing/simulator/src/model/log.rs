@@ -100,7 +100,7 @@ impl LogModel {
     /// Records the final offset of a value. Fails if it contradicts earlier observations.
     fn record_offset(&mut self, offset: i64, value: u64) -> Result<(), String> {
         if !self.sent_records.contains_key(&value) {
-            return Err(format!("offset {offset} holds {value}, which nobody has produced here"));
+            return Err(format!("offset {offset} holds {value}, which was never produced to this partition"));
         }
         if self.is_corrupt {
             return Ok(());
@@ -140,7 +140,7 @@ impl LogModel {
         }
         for (offset, value) in (base_offset..).zip(values) {
             if let Some(known) = self.stable_records.get(&offset).filter(|known| *known != value) {
-                return Err(format!("{value} was confirmed at offset {offset}, which holds {known}"));
+                return Err(format!("{value} was acknowledged at offset {offset}, which holds {known}"));
             }
             self.acked_leader.insert(offset, *value);
         }
@@ -163,10 +163,10 @@ impl LogModel {
         self.check_bounds(floor, Some(high_watermark).filter(|_| !self.is_replicated), Some(log_start))?;
         for (expected, (offset, value)) in (position..).zip(records) {
             if *offset != expected && !self.is_corrupt {
-                return Err(format!("a reader at offset {expected} was given offset {offset}"));
+                return Err(format!("a consumer at offset {expected} received offset {offset}"));
             }
             if *offset >= high_watermark && !self.is_corrupt {
-                return Err(format!("offset {offset} was shown above the high watermark {high_watermark}"));
+                return Err(format!("offset {offset} was returned above the high watermark {high_watermark}"));
             }
             self.record_offset(*offset, *value)?;
         }
@@ -185,14 +185,14 @@ impl LogModel {
         }
         if let Some(reported) = high_watermark {
             if reported < floor.high_watermark {
-                return Err(format!("the high watermark was {} and is {reported}", floor.high_watermark));
+                return Err(format!("the high watermark went back from {} to {reported}", floor.high_watermark));
             }
             self.high_watermark = self.high_watermark.max(reported);
         }
         if let Some(reported) = log_start {
             // A crash may temporarily bring back segments that retention deleted.
             if reported < floor.log_start && !self.has_retention {
-                return Err(format!("the log start was {} and is {reported}", floor.log_start));
+                return Err(format!("the log start offset went back from {} to {reported}", floor.log_start));
             }
             self.check_log_start(reported)?;
             // A leader reports its own log start offset before the whole ISR has reached it. DeleteRecords is only
@@ -213,7 +213,7 @@ impl LogModel {
     fn check_log_start(&self, start: i64) -> Result<(), String> {
         if start > self.delete_records_offset && !self.has_retention {
             return Err(format!(
-                "the log starts at {start}, and records up to {} were to go",
+                "the log starts at {start}, but only records before {} were to be deleted",
                 self.delete_records_offset
             ));
         }
@@ -229,10 +229,16 @@ impl LogModel {
     /// Checks the node's own offsets.
     pub(crate) fn check_node_offsets(&mut self, log_start: i64, high_watermark: i64) -> Result<(), String> {
         if high_watermark < self.inner_high_watermark {
-            return Err(format!("the node's high watermark was {} and is {high_watermark}", self.inner_high_watermark));
+            return Err(format!(
+                "the node's high watermark went back from {} to {high_watermark}",
+                self.inner_high_watermark
+            ));
         }
         if log_start < self.log_start && !self.has_retention {
-            return Err(format!("clients know of log start {}, the node's is {log_start}", self.log_start));
+            return Err(format!(
+                "clients have seen log start offset {}, but the node's is {log_start}",
+                self.log_start
+            ));
         }
         self.check_log_start(log_start)?;
         self.inner_high_watermark = high_watermark;
@@ -263,20 +269,22 @@ impl LogModel {
                 Some(actual) if actual == value => {}
                 Some(actual) => {
                     return Err(format!(
-                        "{value} was confirmed with acks={acks} at offset {offset}, which holds {actual}"
+                        "{value} was acknowledged with acks={acks} at offset {offset}, which holds {actual}"
                     ));
                 }
-                None => return Err(format!("{value} was confirmed with acks={acks} at offset {offset} and is lost")),
+                None => {
+                    return Err(format!("{value} was acknowledged with acks={acks} at offset {offset} and is lost"));
+                }
             }
         }
         let actual: BTreeSet<u64> = found.values().copied().collect();
         if let Some(value) = self.assumed_written.difference(&actual).next().filter(|_| log_start == 0) {
-            return Err(format!("{value} was refused as out of order, and is not in the log"));
+            return Err(format!("{value} was rejected as out of order, but is not in the log"));
         }
         let mut last: BTreeMap<(usize, i64), u64> = BTreeMap::new();
         for (offset, value) in &found {
             let Some(written) = self.sent_records.get(value) else {
-                return Err(format!("offset {offset} holds {value}, which nobody has produced here"));
+                return Err(format!("offset {offset} holds {value}, which was never produced to this partition"));
             };
             let (producer, order) = written.send_order;
             let before = last.insert(producer, order);

@@ -45,7 +45,7 @@ impl ObservedLeaders {
             return Ok(());
         }
         let (epoch, node) = (quorum.epoch, at + 1);
-        Err(format!("node {node} takes {} for the controller of epoch {epoch}, which is {known}", quorum.leader))
+        Err(format!("node {node} considers {} the controller of epoch {epoch}, but it is {known}", quorum.leader))
     }
 
     pub(crate) fn check_partition(
@@ -73,7 +73,7 @@ impl ObservedLeaders {
         }
         if view.log_end.0 < confirmed_end {
             let end = view.log_end;
-            return Err(format!("the leader's log ends at {end}, and records up to {confirmed_end} were confirmed"));
+            return Err(format!("the leader's log ends at {end}, but records up to {confirmed_end} were acknowledged"));
         }
         Ok(())
     }

@@ -178,7 +178,7 @@ impl ScenarioDetector {
     /// Records that a machine's node has exited. If `is_dark`, it lost power and its page cache.
     pub(crate) fn on_node_exit(&mut self, at: usize, is_dark: bool) {
         self.last_quorum_states.remove(&at);
-        self.quorum_log.push_back(format!("node {} ends{}", at + 1, if is_dark { " with its power" } else { "" }));
+        self.quorum_log.push_back(format!("node {} exited{}", at + 1, if is_dark { " (power loss)" } else { "" }));
         let of_node: Vec<Replica> =
             self.replicas.extract_if(.., |(node, _), _| *node == at).map(|(_, one)| one).collect();
         let has_tail = of_node.iter().any(|replica| replica.is_leader && replica.recovery_point < replica.log_end);

@@ -60,12 +60,12 @@ impl ShareGroupModel {
         (step, now): (u64, Monotonic),
     ) -> Result<(), String> {
         if !(1..=MAX_DELIVERIES).contains(&deliveries) {
-            return Err(format!("{first} to {last} are given for the {deliveries}th time"));
+            return Err(format!("offsets {first} to {last} were delivered with invalid delivery count {deliveries}"));
         }
         for offset in first..=last {
             let record = self.records.entry((key, offset)).or_default();
             if record.completed_step.is_some_and(|done| done < fetch.step) {
-                return Err(format!("{offset} was done with, and is given again"));
+                return Err(format!("offset {offset} was redelivered after it was accepted or rejected"));
             }
             let is_held = |acquisition: &RecordAcquisition| {
                 let lasts =
@@ -73,7 +73,7 @@ impl ShareGroupModel {
                 acquisition.member != member && acquisition.response_step < fetch.step && lasts
             };
             if let Some(acquisition) = record.acquisition.filter(is_held) {
-                return Err(format!("{offset} is held by members {} and {member}", acquisition.member));
+                return Err(format!("offset {offset} is acquired by both members {} and {member}", acquisition.member));
             }
             record.acquisition = Some(RecordAcquisition { member, fetch, response_step: step });
             record.delivery_count = record.delivery_count.max(deliveries);
@@ -125,7 +125,9 @@ impl ShareGroupModel {
             let deliveries = record.map_or(0, |record| record.delivery_count);
             let is_done = record.is_some_and(|record| record.maybe_completed);
             if !is_done && deliveries.saturating_add(self.lost_responses) < MAX_DELIVERIES {
-                return Err(format!("{offset} was given {deliveries} times, and never again"));
+                return Err(format!(
+                    "offset {offset} was delivered {deliveries} times, and never completed or redelivered"
+                ));
             }
         }
         Ok(())

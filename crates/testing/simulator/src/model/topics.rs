@@ -88,7 +88,7 @@ impl Topics {
                 return Ok(());
             }
         }
-        Err(format!("topics are {found:?} and should be {before:?}, or {:?}", self.existing))
+        Err(format!("topics are {found:?}; expected {before:?} or {:?}", self.existing))
     }
 }
 

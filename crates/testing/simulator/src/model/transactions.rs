@@ -72,7 +72,7 @@ impl TransactionModel {
     pub(crate) fn record_outcome(&mut self, transaction: u64, committed: bool) -> Result<(), String> {
         self.txn_states.insert(transaction, if committed { ModelTxnState::Committed } else { ModelTxnState::Aborted });
         if !committed && self.visible_txns.contains(&transaction) {
-            return Err(format!("transaction {transaction} was read as committed and is aborted"));
+            return Err(format!("transaction {transaction} was aborted after being read as committed"));
         }
         Ok(())
     }
@@ -85,11 +85,11 @@ impl TransactionModel {
             let written = written
                 .filter(|known| (known.partition, known.key, known.is_tombstone) == (partition, key, is_tombstone));
             let Some(written) = written else {
-                return Err(format!("offset {offset} holds {entry:?}, which nobody has produced here"));
+                return Err(format!("offset {offset} holds {entry:?}, which was never produced to this partition"));
             };
             if let Some(known) = self.offsets.insert((partition, offset), record_id).filter(|known| *known != record_id)
             {
-                return Err(format!("offset {offset} held {known} and holds {record_id} now"));
+                return Err(format!("the record at offset {offset} changed from {known} to {record_id}"));
             }
             match self.txn_states.get(&written.transaction) {
                 Some(ModelTxnState::CommitRequested | ModelTxnState::Committed) => {
@@ -97,7 +97,7 @@ impl TransactionModel {
                 }
                 state => {
                     let transaction = written.transaction;
-                    return Err(format!("{entry:?} of transaction {transaction} is shown, which is {state:?}"));
+                    return Err(format!("{entry:?} is visible, but its transaction {transaction} is {state:?}"));
                 }
             }
         }
@@ -120,11 +120,11 @@ impl TransactionModel {
                 Some(actual) if actual == number => {}
                 // Tombstones are also removed, once their retention has expired.
                 None if self.sent_records[number].is_tombstone => {}
-                actual => return Err(format!("key {key} holds {actual:?}, and {number} was committed last")),
+                actual => return Err(format!("key {key} holds {actual:?}, but its last committed record is {number}")),
             }
         }
         match found.keys().find(|key| !expected.contains_key(key)) {
-            Some(key) => Err(format!("key {key} is there, and nothing was ever committed to it")),
+            Some(key) => Err(format!("key {key} exists, but no record with that key was committed")),
             None => Ok(()),
         }
     }

@@ -49,7 +49,7 @@ impl Target {
     /// Determines the destination from a complete request frame.
     fn from_frame(frame: &[u8]) -> Result<Target, DecodeError> {
         let mut reader = Reader::new(&frame[4..]);
-        let header = frame::decode_request_header(&mut reader).expect("a client's header can be read");
+        let header = frame::decode_request_header(&mut reader).expect("the client's request header should decode");
         let (reader, version) = (&mut reader, header.version);
         Ok(match ApiKey::from_code(header.key) {
             Some(ApiKey::Produce) => {
@@ -129,7 +129,7 @@ impl World {
         let ready: Vec<usize> = self.options.brokers().filter(serves).collect();
         let at = *ready.get(self.network.below(ready.len().max(1) as u64) as usize)?;
         let broker = self.machines[at].node.as_ref()?;
-        let target = Target::from_frame(frame).expect("a client's request can be read");
+        let target = Target::from_frame(frame).expect("the client's request should decode");
         if matches!(target, Target::Any) {
             return if [ADMIN, REPLICA_MOVER_CLIENT].contains(&client) {
                 self.node_for_change(client, at)
@@ -212,7 +212,8 @@ impl World {
         self.model.counts.voters_removed += 1;
         let (voter_id, voter_directory_id) = (voter.node.0, voter.directory_id);
         let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id, ..Default::default() };
-        let outbound = PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("it fits its version");
+        let outbound =
+            PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("the request should encode in this version");
         self.peer_network.peer_connections(at).forwarding.send(leader, outbound, Box::new(drop));
     }
 
@@ -232,7 +233,8 @@ impl World {
             }],
             ..AddRaftVoterRequest::default()
         };
-        let outbound = PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("it fits its version");
+        let outbound =
+            PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("the request should encode in this version");
         self.peer_network.peer_connections(from).forwarding.send(leader, outbound, Box::new(drop));
     }
 
@@ -307,15 +309,15 @@ impl World {
     /// Like [`World::unconverged_reason`], but ignores the `spared` partitions.
     pub(super) fn unconverged_reason_except(&self, spared: &BTreeSet<Key>) -> Option<String> {
         if !self.is_cluster() {
-            return self.machines[0].node.is_none().then(|| "the node does not run".to_owned());
+            return self.machines[0].node.is_none().then(|| "the node is not running".to_owned());
         }
         for (at, machine) in self.machines.iter().enumerate() {
-            let Some(node) = &machine.node else { return Some(format!("node {} does not run", at + 1)) };
+            let Some(node) = &machine.node else { return Some(format!("node {} is not running", at + 1)) };
             if !node.is_ready() {
-                return Some(format!("node {} does not serve", at + 1));
+                return Some(format!("node {} is not ready", at + 1));
             }
             if !node.is_registered() {
-                return Some(format!("the metadata lack this start of node {}", at + 1));
+                return Some(format!("node {} has not registered since its last start", at + 1));
             }
             let image = node.metadata();
             for topic in image.topics().iter() {
@@ -326,7 +328,7 @@ impl World {
                     let is_at_rest =
                         !is_short && !is_moving && self.model.replicas.matches_reassignment(key, partition);
                     if !is_at_rest && !spared.contains(&key) {
-                        return Some(format!("node {} knows {}-{index} as {partition:?}", at + 1, topic.name()));
+                        return Some(format!("node {} sees {}-{index} as {partition:?}", at + 1, topic.name()));
                     }
                 }
             }
@@ -353,12 +355,15 @@ impl World {
                 let ends: BTreeSet<Offset> =
                     replica_views.iter().flat_map(|(_, view)| [view.log_end, view.high_watermark]).collect();
                 if (nodes != assigned || ends.len() > 1) && !spared.contains(&(id, index)) {
-                    return Some(format!("{}-{index}, which {partition:?} says, is {replica_views:?}", topic.name()));
+                    return Some(format!(
+                        "{}-{index} has metadata {partition:?}, but its replicas are {replica_views:?}",
+                        topic.name()
+                    ));
                 }
             }
         }
         views
             .first_key_value()
-            .map(|(key, replica_views)| format!("{key:?} is in no metadata, and there: {replica_views:?}"))
+            .map(|(key, replica_views)| format!("{key:?} is not in the metadata, but has replicas {replica_views:?}"))
     }
 }

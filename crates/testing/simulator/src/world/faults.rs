@@ -37,13 +37,13 @@ impl World {
         }
         match self.scheduler_rng.below(20) {
             0..=3 if faults.power_losses => {
-                self.trace.record("power cut", [at as i64, 0, 0, 0]);
+                self.trace.record("power loss", [at as i64, 0, 0, 0]);
                 let left = self.machines[at].disk.crash();
                 self.power_loss(at, left);
             }
             4..=8 if faults.power_losses => {
                 let operations = self.scheduler_rng.below(24);
-                self.trace.record("power will be cut", [operations.cast_signed(), at as i64, 0, 0]);
+                self.trace.record("power loss scheduled", [operations.cast_signed(), at as i64, 0, 0]);
                 self.machines[at].disk.schedule_power_loss(operations);
             }
             9..=11 if faults.kills => self.kill(at),
@@ -75,7 +75,7 @@ impl World {
 
     /// Falsely notifies the watchers of a running node that its process has exited.
     fn report_false_exit(&mut self, at: usize) {
-        self.trace.record("false alarm", [at as i64, 0, 0, 0]);
+        self.trace.record("false exit report", [at as i64, 0, 0, 0]);
         self.model.counts.false_exit_reports += self.peer_network.report_false_exit(at);
     }
 
@@ -196,7 +196,7 @@ impl World {
         }
         let stopped = self.machines[at].stop();
         if let Some(left) = self.machines[at].disk.take_crashed_disk() {
-            self.trace.record("power cut while stopping", [at as i64, 0, 0, 0]);
+            self.trace.record("power loss during shutdown", [at as i64, 0, 0, 0]);
             self.model.counts.recovery_power_losses += 1;
             return self.power_loss(at, left);
         }
@@ -204,7 +204,7 @@ impl World {
         match stopped {
             Ok(()) => self.model.counts.clean_stops += 1,
             Err(_) if self.machines[at].had_disk_fault() || self.model.is_corrupt => {}
-            Err(reason) => self.model.violation(format!("the node does not stop cleanly: {reason}")),
+            Err(reason) => self.model.violation(format!("the node failed to shut down cleanly: {reason}")),
         }
     }
 
@@ -222,7 +222,7 @@ impl World {
             self.trace.record("without a log dir", [at as i64, 0, 0, 0]);
         }
         if let Some(left) = machine.disk.take_crashed_disk() {
-            self.trace.record("power cut while starting", [at as i64, 0, 0, 0]);
+            self.trace.record("power loss during startup", [at as i64, 0, 0, 0]);
             self.model.counts.recovery_power_losses += 1;
             return self.power_loss(at, left);
         }
@@ -235,7 +235,7 @@ impl World {
                 self.model.low_disk_periods.end();
             }
             Err(_) if self.model.is_corrupt => self.cannot_continue = true,
-            Err(reason) => self.model.violation(format!("the node does not start: {reason}")),
+            Err(reason) => self.model.violation(format!("the node failed to start: {reason}")),
         }
     }
 

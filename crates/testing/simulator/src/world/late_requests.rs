@@ -23,7 +23,8 @@ impl World {
             if self.options.control == Some(Control::EndTxnEpochIgnored) {
                 end.producer_epoch = epoch;
                 // The response is never read, so the correlation ID does not matter.
-                *bytes = frame::encode_request(ApiKey::EndTxn, version, 0, None, &end).expect("it fits its version");
+                *bytes = frame::encode_request(ApiKey::EndTxn, version, 0, None, &end)
+                    .expect("the request should encode in this version");
             }
         }
         if link.has_frame() && self.network.below(8) != 0 {
@@ -37,7 +38,7 @@ impl World {
 /// Decodes a frame's version and request, if it is an EndTxn.
 fn end_txn(bytes: &[u8]) -> Option<(i16, EndTxnRequest<'_>)> {
     let mut reader = Reader::new(&bytes[4..]);
-    let header = frame::decode_request_header(&mut reader).expect("a client's header can be read");
-    let read = || EndTxnRequest::decode(&mut reader, header.version).expect("a client's request can be read");
+    let header = frame::decode_request_header(&mut reader).expect("the client's request header should decode");
+    let read = || EndTxnRequest::decode(&mut reader, header.version).expect("the client's request should decode");
     (ApiKey::from_code(header.key) == Some(ApiKey::EndTxn)).then(read).map(|request| (header.version, request))
 }

@@ -44,7 +44,7 @@ impl World {
             .await;
         match created {
             Ok(Some((0, id))) => self.model.transactions.topic = Some((id, 2)),
-            other => return self.model.violation(format!("topic {LEDGER_TOPIC} cannot be made: {other:?}")),
+            other => return self.model.violation(format!("failed to create topic {LEDGER_TOPIC}: {other:?}")),
         }
         let coordinator_keys = vec![Cow::Borrowed("teller")];
         let request = FindCoordinatorRequest { key_type: 1, coordinator_keys, ..FindCoordinatorRequest::default() };
@@ -58,7 +58,7 @@ impl World {
                 Err(reason) => return self.model.violation(reason),
             }
         }
-        self.model.violation("no coordinator of transactions is found".to_owned());
+        self.model.violation("no transaction coordinator was found".to_owned());
     }
 
     /// Checks that each key holds its last committed value. All transactions must have ended.
@@ -85,7 +85,9 @@ impl World {
                         }
                         at = next;
                     }
-                    other => return self.model.violation(format!("the ledger cannot be read at {at}: {other:?}")),
+                    other => {
+                        return self.model.violation(format!("failed to read the ledger at offset {at}: {other:?}"));
+                    }
                 }
             }
             let found = self
@@ -93,7 +95,7 @@ impl World {
                 .transactions
                 .read(partition, &all)
                 .and_then(|()| self.model.transactions.check_full_read(partition, &all));
-            self.model.check(found.map_err(|reason| format!("the ledger's partition {partition}: {reason}")));
+            self.model.check(found.map_err(|reason| format!("ledger partition {partition}: {reason}")));
         }
     }
 }

@@ -52,7 +52,10 @@ impl World {
                     for batch in Batches::new(&bytes.unwrap_or_default()).map_while(Result::ok) {
                         let offset = batch.header.base_offset;
                         if known.entry(offset).or_insert_with(|| batch.bytes().to_vec()) != batch.bytes() {
-                            return Err(format!("I5: node {} has another batch at {offset} of {partition}", at + 1));
+                            return Err(format!(
+                                "I5: node {} has a different batch at offset {offset} of {partition}",
+                                at + 1
+                            ));
                         }
                     }
                 }
@@ -92,7 +95,7 @@ fn describe(text: &mut String, at: usize, segment: &str, bytes: &[u8]) -> std::f
         let header = &batch.header;
         let (first, last, epoch) = (header.base_offset, header.last_offset(), header.leader_epoch);
         let (producer, producer_epoch, sequence) = (header.producer_id, header.producer_epoch, header.base_sequence);
-        let kind = if header.is_control() { ", a marker" } else { "" };
+        let kind = if header.is_control() { ", control batch" } else { "" };
         writeln!(
             text,
             "  {first}-{last} of epoch {epoch}, producer {producer}/{producer_epoch} from {sequence}{kind}"

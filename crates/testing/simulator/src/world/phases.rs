@@ -62,7 +62,7 @@ impl World {
                 .await;
             match created {
                 Ok(Some((0, id))) => self.model.topics.on_change_acked(Some(id)),
-                other => return self.model.violation(format!("topic {name} cannot be made: {other:?}")),
+                other => return self.model.violation(format!("failed to create topic {name}: {other:?}")),
             }
         }
         let request = FindCoordinatorRequest { coordinator_keys: vec![Cow::Borrowed("crew")], ..Default::default() };
@@ -84,7 +84,7 @@ impl World {
                 Err(reason) => return self.model.violation(reason),
             }
         }
-        self.model.violation("no coordinator is found".to_owned());
+        self.model.violation("no coordinator was found".to_owned());
     }
 
     /// Runs the nodes until the cluster has converged. Returns `false` if it does not.
@@ -96,7 +96,7 @@ impl World {
             self.run_background_once().await;
         }
         let unconverged = self.unconverged_reason();
-        self.model.violation(format!("the nodes do not come together: {unconverged:?}"));
+        self.model.violation(format!("the cluster did not converge: {unconverged:?}"));
         false
     }
 
@@ -131,7 +131,7 @@ impl World {
             }
             self.run_background_once().await;
         }
-        Err(format!("{} was not answered", R::KEY.name()))
+        Err(format!("no response to {}", R::KEY.name()))
     }
 
     /// Runs one iteration of all nodes' background work and inter-node messages.
@@ -211,7 +211,7 @@ impl World {
         } else if let Some(reason) = self.pending_work().or_else(|| self.unconverged_reason())
             && !self.model.is_corrupt
         {
-            self.model.violation(format!("nothing goes wrong any more, and yet {reason}"));
+            self.model.violation(format!("all faults have stopped, but {reason}"));
         }
     }
 
@@ -226,7 +226,7 @@ impl World {
             self.run_background_once().await;
         }
         match self.unconverged_reason_except(stranded) {
-            Some(reason) => self.model.violation(format!("beside the stranded partitions, {reason}")),
+            Some(reason) => self.model.violation(format!("apart from the leaderless partitions, {reason}")),
             None => self.verify_partitions(stranded).await,
         }
         self.cannot_continue = true;
@@ -295,7 +295,7 @@ impl World {
     async fn verify_partition(&mut self, key: Key) {
         let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
         let Some(view) = views.into_iter().find(|view| (view.topic_id, view.partition.partition.0) == key) else {
-            return self.model.violation(format!("{key:?} is not there any more"));
+            return self.model.violation(format!("{key:?} no longer exists"));
         };
         let (mut log_start, end) = (view.log_start.0, view.log_end.0);
         let (mut at, mut all) = (log_start, Vec::new());
@@ -330,12 +330,11 @@ impl World {
                     at = log_start;
                     all.clear();
                 }
-                other => return self.model.violation(format!("{key:?} cannot be read at {at}: {other:?}")),
+                other => return self.model.violation(format!("failed to read {key:?} at offset {at}: {other:?}")),
             }
         }
         if at < end {
-            self.model
-                .violation(format!("{key:?}: the log ends at {end}, and only what is before {at} is ever visible"));
+            self.model.violation(format!("{key:?}: the log ends at {end}, but only offsets below {at} become visible"));
         }
         let found = self.model.log(key).check_full_read(log_start, &all);
         match found.and_then(|()| self.model.log(key).check_history(log_start, &all)) {
@@ -368,9 +367,9 @@ impl World {
                 }
                 // The coordinator is still loading.
                 Ok(Some((14..=16, _))) => self.run_background_once().await,
-                other => return self.model.violation(format!("the offsets of {group} cannot be read: {other:?}")),
+                other => return self.model.violation(format!("failed to fetch the offsets of {group}: {other:?}")),
             }
         }
-        self.model.violation(format!("the coordinator of {group} does not come up"));
+        self.model.violation(format!("the coordinator of {group} did not become available"));
     }
 }

@@ -68,7 +68,7 @@ impl World {
         }
         let found = self.find_object_mismatch().or_else(|| self.find_excess_local_segments());
         if let Some(reason) = found {
-            self.model.violation(format!("a day later {reason}"));
+            self.model.violation(format!("after a simulated day, {reason}"));
         }
     }
 
@@ -80,13 +80,15 @@ impl World {
             for (tp, copy) in node.tiered() {
                 let is_deleted = node.metadata().topics().by_id(tp.topic_id).is_none();
                 if is_deleted || copy.state != SegmentState::CopyFinished {
-                    return Some(format!("{tp:?} still has {copy:?}; its topic is gone: {is_deleted}"));
+                    return Some(format!("{tp:?} still has remote segment {copy:?}; topic deleted: {is_deleted}"));
                 }
                 needed.extend(SUFFIXES.map(|suffix| object_key("", &tp, &copy, suffix)));
             }
         }
-        let left = stored.difference(&needed).next().map(|name| format!("{name} is left in the store"));
-        left.or_else(|| needed.difference(&stored).next().map(|name| format!("{name} is not in the store")))
+        let left = stored.difference(&needed).next().map(|name| format!("{name} is orphaned in the object store"));
+        left.or_else(|| {
+            needed.difference(&stored).next().map(|name| format!("{name} is missing from the object store"))
+        })
     }
 
     /// Describes the first partition with more local segments than the active one and one being uploaded.
@@ -98,7 +100,7 @@ impl World {
                     let files = machine.disk.list(&dir.join(&directory.name)).unwrap_or_default();
                     let segments = files.iter().filter(|file| file.name.ends_with(".log")).count();
                     if is_tiered && segments > 2 {
-                        return Some(format!("{} has {segments} segments on its disk", directory.name));
+                        return Some(format!("{} still has {segments} local segments", directory.name));
                     }
                 }
             }

@@ -60,7 +60,7 @@ pub(in super::super) fn s16_decompression_bombs(context: &ScenarioContext<'_>) -
     create_topic(&mut stream, "bounded", &[("max.decompressed.message.bytes", "1048576")])?;
     for (number, (description, codec, payload)) in bombs().into_iter().enumerate() {
         let bytes = batch(codec, payload);
-        ensure(bytes.len() < MIB, || format!("{description} takes {} bytes itself", bytes.len()))?;
+        ensure(bytes.len() < MIB, || format!("{description} is too large when compressed: {} bytes", bytes.len()))?;
         let (error, _) = produce(&mut stream, "bounded", ACKS_ALL, &bytes).context(description)?;
         ensure(error != 0, || format!("{description} got past max.decompressed.message.bytes"))?;
         // By default a record may be as large as a Java array. An accepted bomb must also be harmless when it is read
@@ -75,10 +75,12 @@ pub(in super::super) fn s16_decompression_bombs(context: &ScenarioContext<'_>) -
         ));
         let rejected =
             description.contains("wrong") || description.contains("claims") || description.contains("beyond");
-        ensure(error != 0 || !rejected, || format!("{description} was taken"))?;
+        ensure(error != 0 || !rejected, || format!("{description} was accepted"))?;
         let (again, offset) = list_offset(&mut stream, &topic, now_ms() - 1_000_000).context(description)?;
         ensure((again, offset) == (0, if error == 0 { 0 } else { -1 }), || {
-            format!("{description} was answered {error}, and its look-up by time error {again}, offset {offset}")
+            format!(
+                "{description}: produce returned error {error}, and the timestamp lookup returned error {again}, offset {offset}"
+            )
         })?;
     }
     target.finish(context, "bombs of every codec", MAX_RSS_GROWTH_KIB)
@@ -91,10 +93,10 @@ pub(in super::super) fn s16_windows(context: &ScenarioContext<'_>) -> Result<(),
     let bytes = batch(ZSTD, zstd(300 * MIB, 27));
     for attempt in 0..4 {
         let (error, _) = produce(&mut streams[attempt % 2], "any", ACKS_ALL, &bytes)?;
-        ensure(error == 0, || format!("a record of 300 MiB is refused with error {error}"))?;
+        ensure(error == 0, || format!("a record of 300 MiB was rejected with error {error}"))?;
     }
     let (error, _) = produce(&mut streams[0], "any", ACKS_ALL, &batch(ZSTD, zstd(1000, 31)))?;
-    ensure(error != 0, || "a window of 2 GiB was taken".to_owned())?;
+    ensure(error != 0, || "a window of 2 GiB was accepted".to_owned())?;
     target.finish(context, "zstd windows of 128 MiB", MAX_EVENT_LOOPS * MAX_ZSTD_WINDOW_KIB + MAX_RSS_GROWTH_KIB)
 }
 
@@ -119,7 +121,7 @@ pub(in super::super) fn s16_many_bombs_in_one_request(context: &ScenarioContext<
     let errors: Vec<_> =
         (0..BATCHES_PER_REQUEST).map(|number| error(number).map_or(-1, |code| i16::from_be_bytes(*code))).collect();
     ensure(errors == [0, 0, 0, MESSAGE_TOO_LARGE, MESSAGE_TOO_LARGE, MESSAGE_TOO_LARGE], || {
-        format!("batches of 600 MiB in one request are answered {errors:?}")
+        format!("batches of 600 MiB in one request returned errors {errors:?}")
     })?;
     target.finish(context, "bombs in one request", MAX_RSS_GROWTH_KIB)
 }
@@ -134,7 +136,7 @@ pub(in super::super) fn s16_timestamp_lookups(context: &ScenarioContext<'_>) -> 
     for topic in &topics {
         create_topic(&mut stream, topic, &[])?;
         let (error, _) = produce(&mut stream, topic, ACKS_ALL, &bytes)?;
-        ensure(error == 0, || format!("a record of 600 MiB is refused with error {error}"))?;
+        ensure(error == 0, || format!("a record of 600 MiB was rejected with error {error}"))?;
     }
     let (single, all) = (list_offsets_body(&topics[..1], now_ms() - 1_000_000), list_offsets_body(&topics, 0));
     let mut impatient = Vec::new();
@@ -149,10 +151,10 @@ pub(in super::super) fn s16_timestamp_lookups(context: &ScenarioContext<'_>) -> 
         }
     }
     for _ in 0..3 {
-        target.await_canary_round_trip().context("beside look-ups by time")?;
+        target.await_canary_round_trip().context("during timestamp lookups")?;
     }
     drop(impatient);
-    target.finish(context, "look-ups by time in bombs", MAX_RSS_GROWTH_KIB)
+    target.finish(context, "timestamp lookups in bombs", MAX_RSS_GROWTH_KIB)
 }
 
 /// Encodes a record up to its value of `zeros` zero bytes. The header count after the value is one more zero.

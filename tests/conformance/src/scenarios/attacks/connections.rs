@@ -65,11 +65,11 @@ pub(in super::super) fn s03_partial_large_frames(context: &ScenarioContext<'_>) 
     let mut honest = connect(&target.node.address)?;
     let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))]).bytes();
     let started = now();
-    let (error, _) =
-        produce(&mut honest, "honest", ACKS_ALL, &batch).context("a large record among half-sent giants")?;
-    ensure(error == 0, || format!("a large record is refused with error {error}"))?;
+    let (error, _) = produce(&mut honest, "honest", ACKS_ALL, &batch)
+        .context("producing a large record during partial large frames")?;
+    ensure(error == 0, || format!("a large record was rejected with error {error}"))?;
     context.report_measurement(&format!(
-        "{PARTIAL_FRAME_CONNECTIONS} giants got {} MiB off; an honest record of {LARGE_RECORD_BYTES} bytes was then kept in {} ms",
+        "{PARTIAL_FRAME_CONNECTIONS} connections sent {} MiB of partial frames; a valid record of {LARGE_RECORD_BYTES} bytes was then acknowledged in {} ms",
         sent >> 20,
         (now() - started).as_millis()
     ));
@@ -86,10 +86,10 @@ pub(in super::super) fn s03_slow_clients(context: &ScenarioContext<'_>) -> Resul
     for _ in 0..SLOW_CONNECTIONS {
         stalled.push(connect(&target.node.address)?);
         let mut half = connect(&target.node.address)?;
-        half.write_all(&announced[..2]).context("half a size")?;
+        half.write_all(&announced[..2]).context("writing half a size prefix")?;
         stalled.push(half);
         let mut drip = connect(&target.node.address)?;
-        drip.write_all(&announced).context("a size")?;
+        drip.write_all(&announced).context("writing a size prefix")?;
         dripping.push(drip);
     }
     let mut large = Vec::new();
@@ -98,14 +98,14 @@ pub(in super::super) fn s03_slow_clients(context: &ScenarioContext<'_>) -> Resul
         stream
             .write_all(&announced)
             .and_then(|()| stream.write_all(&vec![0; BYTES_BEFORE_STALL]))
-            .context("part of a frame")?;
+            .context("writing part of a frame")?;
         large.push(stream);
     }
     drop(large);
     let until = now() + CLIENT_DEADLINE;
     while !(stalled.is_empty() && dripping.is_empty()) {
         ensure(now() < until, || {
-            format!("{} silent and {} slow clients are still there", stalled.len(), dripping.len())
+            format!("{} stalled and {} slow clients are still connected", stalled.len(), dripping.len())
         })?;
         dripping.retain_mut(|stream| stream.write_all(&[0]).is_ok() && !is_closed(stream, Duration::from_millis(1)));
         let wait = if stalled.is_empty() { INTER_BYTE_DELAY } else { Duration::from_millis(1) };
@@ -142,7 +142,7 @@ pub(in super::super) fn s13_ten_thousand_connections(context: &ScenarioContext<'
         (grown << 10) / connections.max(1)
     ));
     for stream in open.iter_mut().step_by(10) {
-        api_versions(stream).context("a connection among many")?;
+        api_versions(stream).context("sending a request on one of many connections")?;
     }
     drop(open);
     target.await_canary_round_trip()?;
@@ -158,12 +158,12 @@ pub(in super::super) fn raise_fd_limit(context: &ScenarioContext<'_>, connection
     let required = (connections + RESERVED_FDS).min(most);
     if limit.current.is_some_and(|current| current < required) {
         let raised = setrlimit(Resource::Nofile, Rlimit { current: Some(required), maximum: limit.maximum });
-        raised.map_err(|error| TestError::Failed(format!("raising the limit of open files to {required}: {error}")))?;
+        raised.map_err(|error| TestError::Failed(format!("raising the open file limit to {required}: {error}")))?;
     }
     let fit = required.saturating_sub(RESERVED_FDS);
     if fit < connections {
         let reason =
-            format!("this machine lets a process open {most} files: {fit} connections instead of {connections}");
+            format!("the open file limit on this machine is {most}: using {fit} connections instead of {connections}");
         context.skipped.borrow_mut().push(("all_of_them".to_owned(), reason));
     }
     Ok(fit)

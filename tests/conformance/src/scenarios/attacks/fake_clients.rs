@@ -40,20 +40,22 @@ pub(in super::super) fn s24_fake_replicas(context: &ScenarioContext<'_>) -> Resu
     create_topic(&mut stream, "followed", &[])?;
     let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"not for replicas"))]).bytes();
     let (error, first) = produce(&mut stream, "followed", ACKS_ALL, &batch)?;
-    ensure(error == 0, || format!("producing answers error {error}"))?;
+    ensure(error == 0, || format!("produce returned error {error}"))?;
     for replica in REPLICAS {
         // Try an existing offset, the log end offset, and one far beyond it, as if all of that were replicated.
         for offset in [first, first + 1, first + 1_000_000] {
             let result = fetch_as_replica(&mut stream, replica, offset)?;
-            let description = || format!("replica {replica} at offset {offset} is answered {result:?}");
+            let description = || format!("replica {replica} at offset {offset} got {result:?}");
             ensure(result.0 == NOT_LEADER_OR_FOLLOWER && result.1 == 0, description)?;
         }
     }
     target.await_canary_round_trip()?;
     let (_, end) = list_offset(&mut stream, "followed", -1)?;
-    ensure(end == first + 1, || format!("consumers see up to {end}, {} is what is there", first + 1))?;
+    ensure(end == first + 1, || format!("the latest offset for consumers is {end}, expected {}", first + 1))?;
     let fetched = fetch(&mut stream, "followed", first)?;
-    ensure(fetched.windows(16).any(|window| window == b"not for replicas"), || "a consumer gets nothing".to_owned())?;
+    ensure(fetched.windows(16).any(|window| window == b"not for replicas"), || {
+        "a consumer received no records".to_owned()
+    })?;
     // The Metadata v1 response ends with the replicas and ISR of its only partition.
     let metadata = send_request(&mut stream, 3, 1, &[&count(1)[..], &string(b"followed")].concat())?;
     let replicas = [&count(1)[..], &1_i32.to_be_bytes(), &count(1), &1_i32.to_be_bytes()].concat();
@@ -95,13 +97,13 @@ pub(in super::super) fn s47_many_producers_and_groups(context: &ScenarioContext<
     let mut end = 0;
     while end < PRODUCER_AND_GROUP_COUNT as i64 {
         end = list_offset(&mut stream, "written", -1)?.1;
-        ensure(now() < until, || format!("{end} of {PRODUCER_AND_GROUP_COUNT} batches are there"))?;
+        ensure(now() < until, || format!("only {end} of {PRODUCER_AND_GROUP_COUNT} batches are visible"))?;
     }
     target.await_canary_round_trip()?;
     let after_producers = resident_kib(&target.node)?;
     // FindCoordinator creates the offsets topic, which the group coordinator needs.
     while send_request(&mut stream, 10, 0, &string(b"group-0"))?.get(4..6) != Some(&[0, 0]) {
-        ensure(now() < until, || "no coordinator in time".to_owned())?;
+        ensure(now() < until, || "timed out waiting for a coordinator".to_owned())?;
     }
     send_pipelined(&mut stream, until, "groups", |number| {
         // OffsetCommit v2 without a generation or member ID: one topic, one partition, offset 5, no metadata.
@@ -115,7 +117,11 @@ pub(in super::super) fn s47_many_producers_and_groups(context: &ScenarioContext<
     let (of_producers, of_groups) =
         (after_producers.saturating_sub(before), resident_kib(&target.node)?.saturating_sub(after_producers));
     let each = |kib: u64| (kib << 10) / PRODUCER_AND_GROUP_COUNT as u64;
-    context.report_measurement(&format!("{} bytes a producer, {} bytes a group", each(of_producers), each(of_groups)));
+    context.report_measurement(&format!(
+        "{} bytes per producer, {} bytes per group",
+        each(of_producers),
+        each(of_groups)
+    ));
     target.finish(
         context,
         &format!("{PRODUCER_AND_GROUP_COUNT} producers and as many groups"),
@@ -131,19 +137,19 @@ fn send_pipelined(
     request: impl Fn(usize) -> Vec<u8>,
 ) -> Result<(), TestError> {
     for from in (0..PRODUCER_AND_GROUP_COUNT).step_by(MAX_IN_FLIGHT) {
-        ensure(now() < until, || format!("{from} of {PRODUCER_AND_GROUP_COUNT} {description} in time"))?;
+        ensure(now() < until, || format!("timed out after {from} of {PRODUCER_AND_GROUP_COUNT} {description}"))?;
         let frames: Vec<u8> = (from..from + MAX_IN_FLIGHT).flat_map(&request).collect();
         stream.write_all(&frames).context(description)?;
         for number in from..from + MAX_IN_FLIGHT {
             let response = read_frame(stream).context(format!("{description}, answer {number}"))?;
             ensure(response[..4] == (number as i32).to_be_bytes(), || {
-                format!("{description}: answer {number} is another's")
+                format!("{description}: response {number} has the wrong correlation ID")
             })?;
             // The partition's error code is followed by 24 + 4 bytes in a Produce response, and ends an OffsetCommit
             // response.
             let from_end = if description == "groups" { 2 } else { 2 + 24 + 4 };
             let error = response.len().checked_sub(from_end).and_then(|at| response.get(at..at + 2));
-            ensure(error == Some(&[0, 0]), || format!("{description}: {number} is answered {response:?}"))?;
+            ensure(error == Some(&[0, 0]), || format!("{description}: request {number} got {response:?}"))?;
         }
     }
     Ok(())

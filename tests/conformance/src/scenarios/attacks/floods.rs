@@ -50,13 +50,13 @@ const MAX_FETCH_SESSIONS_KIB: u64 = 96 << 10;
 fn expect_response_or_close(stream: &mut TcpStream, bytes: &[u8]) -> Result<(), TestError> {
     if let Err(error) = stream.write_all(bytes) {
         let closed = matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset);
-        return ensure(closed, || format!("it does not take the request: {error}"));
+        return ensure(closed, || format!("failed to send the request: {error}"));
     }
     let mut byte = [0; 1];
     match stream.peek(&mut byte) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(()),
-        Err(error) => Err(TestError::Failed(format!("neither an answer nor an end: {error}"))),
+        Err(error) => Err(TestError::Failed(format!("the node neither responded nor closed the connection: {error}"))),
     }
 }
 
@@ -66,7 +66,7 @@ pub(in super::super) fn s08_huge_requests(context: &ScenarioContext<'_>) -> Resu
     let names = (0..ENTRIES_PER_REQUEST).flat_map(|number| string(format!("{number:x}").as_bytes()));
     let metadata = [&count(ENTRIES_PER_REQUEST)[..], &names.collect::<Vec<u8>>(), &[0]].concat();
     expect_response_or_close(&mut connect(&target.node.address)?, &frame(3, 4, 1, &metadata)).context("Metadata")?;
-    target.await_canary_round_trip().context("beside a giant Metadata")?;
+    target.await_canary_round_trip().context("during a huge Metadata request")?;
 
     // First one unknown topic with a million partitions, then a million topics without partitions.
     let head = [(-1_i32).to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 1_000_i32.to_be_bytes()].concat();
@@ -75,19 +75,19 @@ pub(in super::super) fn s08_huge_requests(context: &ScenarioContext<'_>) -> Resu
         fetch.extend([&count(partition)[..], &[0; 8], &[0, 0, 4, 0]].concat());
     }
     expect_response_or_close(&mut connect(&target.node.address)?, &frame(1, 4, 1, &fetch)).context("Fetch")?;
-    target.await_canary_round_trip().context("beside a giant Fetch")?;
+    target.await_canary_round_trip().context("during a huge Fetch request")?;
     let empty: Vec<u8> = (0..ENTRIES_PER_REQUEST).flat_map(|_| [&[0, 1, b't'][..], &count(0)].concat()).collect();
     let fetch = [&head[..], &[0], &count(ENTRIES_PER_REQUEST), &empty].concat();
     expect_response_or_close(&mut connect(&target.node.address)?, &frame(1, 4, 1, &fetch))
-        .context("Fetch of topics")?;
-    target.await_canary_round_trip().context("beside a Fetch of many topics")?;
+        .context("Fetch of many topics")?;
+    target.await_canary_round_trip().context("during a Fetch of many topics")?;
 
     // Invalid topic names, with auto-creation enabled.
     let names = (0..AUTO_CREATED_TOPICS).flat_map(|number| string(format!("{number:x}/no").as_bytes()));
     let metadata = [&count(AUTO_CREATED_TOPICS)[..], &names.collect::<Vec<u8>>(), &[1]].concat();
     expect_response_or_close(&mut connect(&target.node.address)?, &frame(3, 4, 1, &metadata))
-        .context("making topics")?;
-    target.finish(context, "requests that name a million", MAX_HUGE_REQUEST_KIB)
+        .context("auto-creating topics")?;
+    target.finish(context, "requests with a million entries", MAX_HUGE_REQUEST_KIB)
 }
 
 /// Floods the node with requests without reading the responses. The node must stop reading.
@@ -115,17 +115,21 @@ pub(in super::super) fn s12_floods_without_reading(context: &ScenarioContext<'_>
         floods.push(stream);
     }
     target.await_canary_round_trip()?;
-    context.report_measurement(&format!("{held_back} of {FLOOD_CONNECTIONS} floods were held back"));
-    ensure(held_back == FLOOD_CONNECTIONS, || format!("only {held_back} of {FLOOD_CONNECTIONS} floods are held back"))?;
+    context.report_measurement(&format!("{held_back} of {FLOOD_CONNECTIONS} floods were backpressured"));
+    ensure(held_back == FLOOD_CONNECTIONS, || {
+        format!("only {held_back} of {FLOOD_CONNECTIONS} floods were backpressured")
+    })?;
     // Once the client reads, it gets every response in order.
     for stream in &mut floods {
         for number in 0..1_000_i32 {
-            let reply = read_frame(stream).context("an answer to a flood")?;
+            let reply = read_frame(stream).context("reading a response after a flood")?;
             let id = (number / 2) % 500;
-            ensure(reply[..4] == id.to_be_bytes(), || format!("answer {number} has the id {:?}", &reply[..4]))?;
+            ensure(reply[..4] == id.to_be_bytes(), || {
+                format!("response {number} has correlation ID {:?}", &reply[..4])
+            })?;
         }
     }
-    target.finish(context, "floods that nobody reads the answers of", MAX_RSS_GROWTH_KIB)
+    target.finish(context, "floods with unread responses", MAX_RSS_GROWTH_KIB)
 }
 
 /// Queues large responses behind one that is not ready. They must count toward the connection's memory limit, and
@@ -148,11 +152,13 @@ pub(in super::super) fn s12_responses_queued_behind_delayed_one(
     target.await_canary_round_trip()?;
     for stream in &mut held_up {
         for id in 0..=REQUESTS_PER_CONNECTION {
-            let response = read_frame(stream).context("an answer behind one that waits")?;
-            ensure(response[..4] == id.to_be_bytes(), || format!("answer {id} has the id {:?}", &response[..4]))?;
+            let response = read_frame(stream).context("reading a response queued behind a delayed one")?;
+            ensure(response[..4] == id.to_be_bytes(), || {
+                format!("response {id} has correlation ID {:?}", &response[..4])
+            })?;
         }
     }
-    target.finish(context, "answers behind one that waits", MAX_RSS_GROWTH_KIB)
+    target.finish(context, "responses queued behind a delayed one", MAX_RSS_GROWTH_KIB)
 }
 
 /// Leaves large responses unread on many connections. Their total size must be bounded.
@@ -171,11 +177,11 @@ pub(in super::super) fn s12_unread_responses_on_many_connections(
         deaf.push(stream);
     }
     for _ in 0..3 {
-        target.await_canary_round_trip().context("beside answers that nobody reads")?;
+        target.await_canary_round_trip().context("while responses are left unread")?;
     }
     drop(deaf);
     let bound = (RESPONSE_BUDGET_MIB << 10) + NON_READING_CONNECTIONS as u64 * MAX_RESPONSE_KIB;
-    target.finish(context, "answers that nobody reads", bound + MAX_RSS_GROWTH_KIB)
+    target.finish(context, "unread responses", bound + MAX_RSS_GROWTH_KIB)
 }
 
 /// Sends HTTP, TLS and random bytes many times. The node must log only a few lines.
@@ -189,7 +195,9 @@ pub(in super::super) fn s14_non_kafka_traffic(context: &ScenarioContext<'_>) -> 
         expect_close(&mut stream).context(description)?;
     }
     let logged = target.node.child.output_text().contains("closed a connection");
-    ensure(logged || target.node.kind == conformance::node::BrokerKind::Kafka, || "the log does not tell".to_owned())?;
+    ensure(logged || target.node.kind == conformance::node::BrokerKind::Kafka, || {
+        "the node did not log the non-Kafka traffic".to_owned()
+    })?;
     target.finish(context, "strangers", MAX_RSS_GROWTH_KIB)
 }
 

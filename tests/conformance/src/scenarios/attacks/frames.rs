@@ -41,16 +41,16 @@ fn malformed_frame_cases() -> Vec<(&'static str, Vec<u8>)> {
         ("S04 a header that ends after the API key", sized(2, &[0, 3])),
         ("S04 a Metadata request with a huge array", frame(3, 1, 1, &array(i32::MAX))),
         ("S04 a Metadata request with a huge string", frame(3, 1, 1, &[&array(1)[..], &[0x7f, 0xff], b"x"].concat())),
-        ("S04 a null where there is none", frame(3, 1, 1, &[&array(1)[..], &[0xff, 0xff]].concat())),
+        ("S04 a null in a non-nullable field", frame(3, 1, 1, &[&array(1)[..], &[0xff, 0xff]].concat())),
         (
             "S04 a Metadata v9 request with a compact array of 4 billion",
             frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0x0f]),
         ),
-        ("S04 a Produce request cut in the middle", frame(0, 3, 1, &[0xff, 0xff, 0, 1, 0, 0])),
-        ("S05 a varint that never ends", frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])),
+        ("S04 a truncated Produce request", frame(0, 3, 1, &[0xff, 0xff, 0, 1, 0, 0])),
+        ("S05 an unterminated varint", frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])),
         ("S05 a varint over 32 bits", frame(3, 9, 1, &[0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0])),
         ("S06 2^31 tagged fields", tags(&[0xff, 0xff, 0xff, 0xff, 7, 0, 0])),
-        ("S06 a tagged field twice", tags(&[2, 5, 0, 5, 0])),
+        ("S06 a duplicate tagged field", tags(&[2, 5, 0, 5, 0])),
         ("S06 20,000 tagged fields", tags(&[&[0xa0, 0x9c, 1][..], &many_tags].concat())),
         ("S07 a million elements of two bytes", frame(3, 1, 1, &[&count(1_000_000)[..], &vec![0; 2_000_000]].concat())),
         ("S09 an unknown API key", frame(3_000, 0, 1, &[])),
@@ -60,7 +60,7 @@ fn malformed_frame_cases() -> Vec<(&'static str, Vec<u8>)> {
         ("S10 a voter's Vote", frame(52, 0, 1, &[&[0, 0][..], &[0; 32]].concat())),
         ("S10 a broker's registration", frame(62, 0, 1, &[0; 64])),
         ("S10 a forwarded request", frame(58, 0, 1, &[&[0][..], &string(b"x")].concat())),
-        ("a string that is no UTF-8", frame(3, 1, 1, &[&array(1)[..], &[0, 2, 0xff, 0xfe]].concat())),
+        ("a string that is not UTF-8", frame(3, 1, 1, &[&array(1)[..], &[0, 2, 0xff, 0xfe]].concat())),
     ]);
     frames
 }
@@ -86,7 +86,7 @@ pub(in super::super) fn malformed_frames(context: &ScenarioContext<'_>) -> Resul
     let mut halves = Vec::new();
     for _ in 0..SENDS_PER_FRAME {
         let mut stream = connect(&target.node.address)?;
-        stream.write_all(&[0, 0, 0x10, 0, 0, 3]).context("half a frame")?;
+        stream.write_all(&[0, 0, 0x10, 0, 0, 3]).context("writing half a frame")?;
         halves.push(stream);
     }
     target.finish(context, "malformed frames", MAX_RSS_GROWTH_KIB)
@@ -99,11 +99,11 @@ pub(in super::super) fn api_versions_downgrade(context: &ScenarioContext<'_>) ->
     let mut stream = connect(&node.address)?;
     stream.write_all(&frame(18, 77, 5, &[0, 4, b'r', b'i', b'g', 2, b'1', 0])).context("ApiVersions 77")?;
     let (error, rows) = parse_api_versions(&read_frame(&mut stream)?, 5)?;
-    ensure(error == 35, || format!("error {error}, want UNSUPPORTED_VERSION (35)"))?;
+    ensure(error == 35, || format!("error {error}, expected UNSUPPORTED_VERSION (35)"))?;
     ensure(rows.iter().any(|&(key, _, highest)| key == 18 && highest >= 3), || {
-        format!("no row for ApiVersions: {rows:?}")
+        format!("no entry for ApiVersions: {rows:?}")
     })?;
-    let versions = api_versions(&mut stream).context("the same connection afterwards")?;
+    let versions = api_versions(&mut stream).context("reusing the connection")?;
     for (key, description) in [
         (0, "Produce"),
         (1, "Fetch"),
@@ -112,11 +112,11 @@ pub(in super::super) fn api_versions_downgrade(context: &ScenarioContext<'_>) ->
         (19, "CreateTopics"),
         (22, "InitProducerId"),
     ] {
-        ensure(versions.iter().any(|row| row.0 == key), || format!("{description} is not served: {versions:?}"))?;
+        ensure(versions.iter().any(|row| row.0 == key), || format!("{description} is not supported: {versions:?}"))?;
     }
     // librdkafka treats a broker whose minimum Produce version is above 0 as too new to use.
     ensure(versions.iter().any(|&(key, lowest, _)| key == 0 && lowest == 0), || {
-        "Produce must be announced from 0".to_owned()
+        "Produce must be advertised from version 0".to_owned()
     })?;
     node.stop()
 }
@@ -130,12 +130,12 @@ pub(in super::super) fn pipelining(context: &ScenarioContext<'_>) -> Result<(), 
         .flat_map(|id| if id % 2 == 0 { frame(3, 1, id, &all_topics) } else { frame(18, 0, id, &[]) })
         .collect();
     let (start, rest) = frames.split_at(frames.len() / 2 + 3);
-    stream.write_all(start).and_then(|()| stream.flush()).context("the first half")?;
-    stream.write_all(rest).context("the second half")?;
+    stream.write_all(start).and_then(|()| stream.flush()).context("writing the first half")?;
+    stream.write_all(rest).context("writing the second half")?;
     for id in 0..100_i32 {
         let reply = read_frame(&mut stream).context(format!("reply {id}"))?;
         if reply[..4] != id.to_be_bytes() {
-            return fail(format!("reply {id} has the correlation id {:?}", &reply[..4]));
+            return fail(format!("response {id} has correlation ID {:?}", &reply[..4]));
         }
     }
     node.stop()

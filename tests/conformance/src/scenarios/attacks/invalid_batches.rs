@@ -45,7 +45,7 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
     vec![
         case("S17 a count of 2^31 - 1 records", HandcraftedBatch { count: i32::MAX, ..valid_batch() }),
         case(
-            "S17 a count of 2^31 - 1 records and an offset delta to it",
+            "S17 a count of 2^31 - 1 records with a matching offset delta",
             HandcraftedBatch { count: i32::MAX, last_offset_delta: i32::MAX - 1, ..valid_batch() },
         ),
         case(
@@ -53,7 +53,10 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
             HandcraftedBatch { count: 0, last_offset_delta: -1, payload: Vec::new(), ..valid_batch() },
         ),
         case("S17 a negative count", HandcraftedBatch { count: -5, ..valid_batch() }),
-        case("S17 fewer records than there are", HandcraftedBatch { count: 1, last_offset_delta: 0, ..valid_batch() }),
+        case(
+            "S17 a count lower than the number of records",
+            HandcraftedBatch { count: 1, last_offset_delta: 0, ..valid_batch() },
+        ),
         case(
             "S17 a last offset delta that is too large",
             HandcraftedBatch { last_offset_delta: 1_000_000, ..valid_batch() },
@@ -68,11 +71,11 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
         ),
         case("S19 a control batch", HandcraftedBatch { attributes: CONTROL, ..valid_batch() }),
         ("S18 a wrong checksum", sum, "any", vec![CORRUPT_MESSAGE]),
-        ("S18 a batch that is cut off", truncated, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
-        ("S18 a batch of 2 GiB by its length", long, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
-        ("S18 a batch of a negative length", negative, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
+        ("S18 a truncated batch", truncated, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
+        ("S18 a batch with a declared length of 2 GiB", long, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
+        ("S18 a batch with a negative length", negative, "any", vec![INVALID_RECORD, CORRUPT_MESSAGE]),
         (
-            "S18 a magic that never was",
+            "S18 an unknown magic value",
             HandcraftedBatch { magic: 9, ..valid_batch() }.bytes(),
             "any",
             vec![INVALID_RECORD, CORRUPT_MESSAGE],
@@ -85,7 +88,7 @@ fn invalid_header_cases() -> Vec<InvalidBatchCase> {
         ),
         ("S20 two batches", [valid_batch().bytes(), valid_batch().bytes()].concat(), "any", vec![INVALID_RECORD]),
         (
-            "a codec that is none",
+            "an unknown codec",
             HandcraftedBatch { attributes: 7, ..valid_batch() }.bytes(),
             "any",
             vec![UNSUPPORTED_COMPRESSION_TYPE, INVALID_RECORD, CORRUPT_MESSAGE],
@@ -105,15 +108,15 @@ fn records() -> Vec<InvalidBatchCase> {
     let old = |time: i64| HandcraftedBatch::new(time, &[record(0, Some(b"k"), Some(b"v"))]).bytes();
     vec![
         case("S23 2^31 - 1 headers", batch_with_raw_record(&[&to_headers[..], &number(i64::from(i32::MAX))].concat())),
-        case("S23 a negative count of headers", batch_with_raw_record(&[&to_headers[..], &number(-1)].concat())),
+        case("S23 a negative header count", batch_with_raw_record(&[&to_headers[..], &number(-1)].concat())),
         case(
             "S23 a header with a null key",
             batch_with_raw_record(&[&to_headers[..], &number(1), &number(-1), &number(-1)].concat()),
         ),
         case("S17 a key longer than its record", batch_with_raw_record(&[&[0, 0, 0][..], &number(1_000_000)].concat())),
-        case("S17 a value of a negative length", batch_with_raw_record(&[&[0, 0, 0, 1][..], &number(-7)].concat())),
+        case("S17 a value with a negative length", batch_with_raw_record(&[&[0, 0, 0, 1][..], &number(-7)].concat())),
         case(
-            "S05 a varint without an end",
+            "S05 an unterminated varint",
             batch_with_raw_record(&[0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]),
         ),
         case(
@@ -121,12 +124,17 @@ fn records() -> Vec<InvalidBatchCase> {
             HandcraftedBatch::new(now_ms(), &[[&number(1_000_000)[..], &[0; 9]].concat()]),
         ),
         case(
-            "S17 bytes behind the last record",
+            "S17 trailing bytes after the last record",
             HandcraftedBatch { payload: [valid_batch().payload, vec![0; 9]].concat(), ..valid_batch() },
         ),
-        ("S21 a time in the far future", old(now_ms() + THOUSAND_YEARS_MS), "any", vec![INVALID_TIMESTAMP]),
-        ("S21 the last time that there is", old(i64::MAX), "any", vec![INVALID_TIMESTAMP]),
-        ("S21 a time before message.timestamp.before.max.ms", old(5), "recent", vec![INVALID_TIMESTAMP]),
+        ("S21 a timestamp in the far future", old(now_ms() + THOUSAND_YEARS_MS), "any", vec![INVALID_TIMESTAMP]),
+        ("S21 the maximum timestamp", old(i64::MAX), "any", vec![INVALID_TIMESTAMP]),
+        (
+            "S21 a timestamp older than message.timestamp.before.max.ms allows",
+            old(5),
+            "recent",
+            vec![INVALID_TIMESTAMP],
+        ),
         (
             "S22 no key in a compacted topic",
             HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"v"))]).bytes(),
@@ -145,17 +153,17 @@ pub(in super::super) fn s17_to_s23_invalid_batches(context: &ScenarioContext<'_>
     for (description, bytes, topic, expected) in invalid_header_cases().into_iter().chain(records()) {
         let before = list_offset(&mut stream, topic, -1)?;
         let (error, _) = produce(&mut stream, topic, ACKS_ALL, &bytes).context(description)?;
-        ensure(expected.contains(&error), || format!("{description}: error {error}, want one of {expected:?}"))?;
+        ensure(expected.contains(&error), || format!("{description}: error {error}, expected one of {expected:?}"))?;
         let after = list_offset(&mut stream, topic, -1)?;
-        ensure(before == after, || format!("{description}: the log's end went from {before:?} to {after:?}"))?;
+        ensure(before == after, || format!("{description}: the log end offset changed from {before:?} to {after:?}"))?;
     }
     // A valid batch and a harmlessly wrong one are both accepted.
     for (description, batch) in [
-        ("a right batch", valid_batch()),
-        ("a max timestamp that is wrong", HandcraftedBatch { max_timestamp: 5, ..valid_batch() }),
+        ("a valid batch", valid_batch()),
+        ("a wrong max timestamp", HandcraftedBatch { max_timestamp: 5, ..valid_batch() }),
     ] {
         let (error, _) = produce(&mut stream, "any", ACKS_ALL, &batch.bytes()).context(description)?;
         ensure(error == 0, || format!("{description}: error {error}"))?;
     }
-    target.finish(context, "records that lie", MAX_RSS_GROWTH_KIB)
+    target.finish(context, "invalid batches", MAX_RSS_GROWTH_KIB)
 }

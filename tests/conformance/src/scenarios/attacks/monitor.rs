@@ -71,7 +71,7 @@ impl NodeUnderAttack {
         let until = now() + 2 * CLIENT_DEADLINE;
         let target = self.round_trips.load(Ordering::Relaxed) + 2;
         while self.round_trips.load(Ordering::Relaxed) < target && !self.canary_client.is_finished() {
-            ensure(now() < until, || "the honest client has not been served".to_owned())?;
+            ensure(now() < until, || "the well-behaved client has not been served".to_owned())?;
             std::thread::yield_now();
         }
         Ok(())
@@ -87,27 +87,27 @@ impl NodeUnderAttack {
         self.await_canary_round_trip()?;
         self.stop.store(true, Ordering::Relaxed);
         let slowest =
-            self.canary_client.join().map_err(|_| TestError::Failed("the honest client panicked".to_owned()))?;
-        let slowest = slowest.context(format!("an honest client beside {attack_name}"))?;
+            self.canary_client.join().map_err(|_| TestError::Failed("the well-behaved client panicked".to_owned()))?;
+        let slowest = slowest.context(format!("the well-behaved client during {attack_name}"))?;
         let mut node = self.node;
-        ensure(node.child.is_alive(), || format!("the node died; it said: {}", node.child.output_text()))?;
+        ensure(node.child.is_alive(), || format!("the node died; output: {}", node.child.output_text()))?;
         let grown = peak_rss_kib(node.child.pid())?.saturating_sub(self.baseline_rss_kib);
         let output = node.child.output_text();
         let lines = output.lines().count().saturating_sub(self.baseline_log_lines) as u64;
         context.report_measurement(&format!(
-            "{attack_name}: at most {grown} KiB more resident, {lines} log lines; an honest client was served {} times, \
-             at worst in {} ms",
+            "{attack_name}: resident memory grew by at most {grown} KiB, {lines} log lines; the well-behaved client \
+             completed {} round trips, the slowest in {} ms",
             self.round_trips.load(Ordering::Relaxed),
             slowest.as_millis()
         ));
         // The memory and log limits do not apply to Kafka's JVM.
         if node.kind == BrokerKind::Thalweg {
             ensure(grown <= growth_kib_max, || {
-                format!("{attack_name}: resident memory grew by {grown} KiB, {growth_kib_max} are its bound")
+                format!("{attack_name}: resident memory grew by {grown} KiB; the limit is {growth_kib_max} KiB")
             })?;
             let lines_max = (now() - self.started).as_secs().saturating_add(2) * MAX_LOG_LINES_PER_SECOND;
-            ensure(lines <= lines_max, || format!("{attack_name}: {lines} log lines, {lines_max} are the bound"))?;
-            ensure(!output.contains("broke an invariant") && !output.contains("panicked"), || {
+            ensure(lines <= lines_max, || format!("{attack_name}: {lines} log lines; the limit is {lines_max}"))?;
+            ensure(!output.contains("violated an invariant") && !output.contains("panicked"), || {
                 format!("{attack_name}: something panicked: {output}")
             })?;
         }
@@ -129,7 +129,7 @@ fn run_canary_client(
         slowest = slowest.max(now() - started);
         let worked = cpu_seconds(pid)? - worked;
         ensure(worked <= MAX_ROUND_TRIP_CPU_SECONDS, || {
-            format!("the node worked for {worked} s before it served a round")
+            format!("the node used {worked} s of CPU before completing a round trip")
         })?;
         rounds.fetch_add(1, Ordering::Relaxed);
     }
@@ -151,11 +151,11 @@ fn round_trip(stream: &mut TcpStream, number: u64) -> Result<(), TestError> {
     let value = format!("honest record {number}");
     let batch = HandcraftedBatch::new(requests::now_ms(), &[record(0, None, Some(value.as_bytes()))]).bytes();
     let (error, offset) = requests::produce(stream, TOPIC, ACKS_ALL, &batch)?;
-    ensure(error == 0, || format!("an honest record is refused with error {error}"))?;
+    ensure(error == 0, || format!("a valid record was rejected with error {error}"))?;
     let fetched = requests::fetch(stream, TOPIC, offset)?;
     // The value is at the end of the batch, followed only by the header count.
     let was_fetched = fetched.windows(value.len()).any(|window| window == value.as_bytes());
-    ensure(was_fetched, || format!("record {number} at offset {offset} did not come back"))
+    ensure(was_fetched, || format!("record {number} at offset {offset} was not fetched back"))
 }
 
 /// Resets the kernel's peak RSS counter for a process. Returns its current RSS in KiB.

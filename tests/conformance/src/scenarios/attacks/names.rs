@@ -48,9 +48,11 @@ pub(in super::super) fn s15_names_in_logs(context: &ScenarioContext<'_>) -> Resu
     for name in hostile_names() {
         // Send a truncated body with this client ID. The node closes the connection and logs the reason.
         let mut other = connect(&address)?;
-        other.write_all(&frame_with_client_id(&name, 3, 1, &[0, 0, 0, 9])).context("a short Metadata")?;
+        other
+            .write_all(&frame_with_client_id(&name, 3, 1, &[0, 0, 0, 9]))
+            .context("sending a truncated Metadata request")?;
         other = connect(&address)?;
-        other.write_all(&frame_with_client_id(&name, 99, 7, &[])).context("an API that is none")?;
+        other.write_all(&frame_with_client_id(&name, 99, 7, &[])).context("sending an unknown API key")?;
         let error = try_create_topic(&mut stream, &name, &[])?;
         ensure(error == INVALID_TOPIC, || format!("creating {name:?}: error {error}"))?;
         let (error, _) = produce_raw_topic(&mut stream, &name, ACKS_ALL, &valid_batch())?;
@@ -91,7 +93,7 @@ pub(in super::super) fn s15_names_in_logs(context: &ScenarioContext<'_>) -> Resu
     let bad =
         output.lines().find(|line| line.starts_with(FORGED_LOG_LINE) || line.chars().any(raw) || line.len() > 2_000);
     if let Some(bad) = bad.filter(|_| target.node.kind == conformance::node::BrokerKind::Thalweg) {
-        return Err(TestError::Failed(format!("a client's bytes stand in the log: {bad:?}")));
+        return Err(TestError::Failed(format!("the log contains unescaped client input: {bad:?}")));
     }
     target.finish(context, "control characters in names", MAX_RSS_GROWTH_KIB)
 }
@@ -149,7 +151,7 @@ pub(in super::super) fn s46_names_on_disk(context: &ScenarioContext<'_>) -> Resu
         let is_own =
             |name: &str| name.starts_with("__consumer_offsets-") || name.ends_with(".tmp") || name == "thalweg.wal";
         let strange = new.iter().any(|name| !is_own(name));
-        ensure(!strange, || format!("{} has got {new:?}", dir.display()))?;
+        ensure(!strange, || format!("{} has unexpected new entries: {new:?}", dir.display()))?;
     }
     target.finish(context, "names that are paths", MAX_RSS_GROWTH_KIB)
 }

@@ -14,7 +14,7 @@ const ID: i32 = 9;
 const BODY: usize = 4;
 
 /// Returns the current time in milliseconds, for batch timestamps.
-#[expect(clippy::disallowed_methods, reason = "batches of a real client carry the real time")]
+#[expect(clippy::disallowed_methods, reason = "batches need the real time, like those of a real client")]
 pub(crate) fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
@@ -66,13 +66,13 @@ fn try_create_with_partitions(
 /// Like [`try_create_topic`], but fails on an error code.
 pub(super) fn create_topic(stream: &mut TcpStream, name: &str, configs: &[(&str, &str)]) -> Result<(), TestError> {
     let error = try_create_topic(stream, name.as_bytes(), configs)?;
-    ensure(error == 0, || format!("creating {name} is refused with error {error}"))
+    ensure(error == 0, || format!("creating {name} failed with error {error}"))
 }
 
 /// Creates a topic with the given number of partitions.
 pub(super) fn create_partitioned_topic(stream: &mut TcpStream, name: &str, partitions: i32) -> Result<(), TestError> {
     let error = try_create_with_partitions(stream, name.as_bytes(), partitions, &[])?;
-    ensure(error == 0, || format!("creating {name} is refused with error {error}"))
+    ensure(error == 0, || format!("creating {name} failed with error {error}"))
 }
 
 /// Encodes the body of a Produce request (v3 to v8) for partition 0 of `topic`.
@@ -117,7 +117,7 @@ pub(super) fn fetch(stream: &mut TcpStream, topic: &str, offset: i64) -> Result<
     // Skip the throttle time, topic count, name, partition count and index.
     let at = BODY + 4 + 4 + 2 + topic.len() + 4 + 4;
     let error = read_i16(&response, at)?;
-    ensure(error == 0, || format!("fetching {topic} from {offset} answers error {error}"))?;
+    ensure(error == 0, || format!("fetching {topic} from offset {offset} returned error {error}"))?;
     Ok(response[at..].to_vec())
 }
 
@@ -140,10 +140,10 @@ pub(super) fn list_offset(stream: &mut TcpStream, topic: &str, time: i64) -> Res
 
 fn read_i16(bytes: &[u8], at: usize) -> Result<i16, TestError> {
     let found = bytes.get(at..at + 2).map(|two| i16::from_be_bytes([two[0], two[1]]));
-    found.ok_or_else(|| TestError::Failed(format!("an answer of {} bytes ends before {at}", bytes.len())))
+    found.ok_or_else(|| TestError::Failed(format!("a response of {} bytes ends before position {at}", bytes.len())))
 }
 
 fn read_i64(bytes: &[u8], at: usize) -> Result<i64, TestError> {
     let found = bytes.get(at..at + 8).and_then(|eight| eight.try_into().ok()).map(i64::from_be_bytes);
-    found.ok_or_else(|| TestError::Failed(format!("an answer of {} bytes ends before {at}", bytes.len())))
+    found.ok_or_else(|| TestError::Failed(format!("a response of {} bytes ends before position {at}", bytes.len())))
 }

@@ -170,14 +170,14 @@ fn await_convergence(members: &mut [Member], partitions: i32) -> Result<(usize, 
     }
     let sizes: BTreeSet<usize> = members.iter().map(|member| member.owned.1.len()).collect();
     Err(TestError::Failed(format!(
-        "after {MAX_HEARTBEAT_ROUNDS} rounds of heartbeats members have {sizes:?} partitions"
+        "after {MAX_HEARTBEAT_ROUNDS} heartbeat rounds, the members have {sizes:?} partitions"
     )))
 }
 
 /// Sends an admin request for one topic. Its response must start with the throttle time, topic name and error code.
 fn admin(address: &str, (api, version): (i16, i16), body: &[u8]) -> Result<(), TestError> {
     let mut stream = connect(address)?;
-    stream.write_all(&frame(api, version, 1, body)).context("an admin request")?;
+    stream.write_all(&frame(api, version, 1, body)).context("sending an admin request")?;
     let reply = read_frame(&mut stream)?;
     let mut reply = Fields(&reply[4..]);
     let (_throttle, _topics, _name, code) = (reply.read_i32()?, reply.read_i32()?, reply.string()?, reply.read_i16()?);
@@ -225,27 +225,30 @@ pub(in super::super) fn many_kip848_members(context: &ScenarioContext<'_>) -> Re
         context.report_measurement(&format!("{label}: {rounds} round trips each, {} ms", elapsed.as_millis()));
     };
     show(
-        &format!("{MEMBERS} members of KIP-848 join"),
-        await_convergence(&mut members, PARTITIONS).context("the joins")?,
+        &format!("{MEMBERS} KIP-848 members join"),
+        await_convergence(&mut members, PARTITIONS).context("joining the group")?,
     );
 
     add_partitions(&node.address)?;
     let first = await_epoch_change(&mut members)?;
-    let (rounds, elapsed) = await_convergence(&mut members, EXPANDED_PARTITIONS).context("the topic grows")?;
-    let start =
-        format!("the topic grows, {} ms until the target is there, {MEMBERS} members get more", first.as_millis());
+    let (rounds, elapsed) = await_convergence(&mut members, EXPANDED_PARTITIONS).context("expanding the topic")?;
+    let start = format!(
+        "the topic is expanded, {} ms until the new target assignment, {MEMBERS} members gain partitions",
+        first.as_millis()
+    );
     show(&start, (rounds, elapsed));
     ensure(rounds == 1 || node.kind == BrokerKind::Kafka, || {
-        format!("{rounds} rounds where nobody gives anything up")
+        format!("convergence took {rounds} rounds although no partition was revoked")
     })?;
 
     let mut leaving = members.split_off(MEMBERS / 2);
     leaving.iter_mut().try_for_each(|member| member.send(-1))?;
     leaving.iter_mut().try_for_each(Member::read_response)?;
-    let (rounds, elapsed) = await_convergence(&mut members, EXPANDED_PARTITIONS).context("half of them leave")?;
-    show(&format!("{} leave, the others get theirs", leaving.len()), (rounds, elapsed));
+    let (rounds, elapsed) =
+        await_convergence(&mut members, EXPANDED_PARTITIONS).context("removing half of the members")?;
+    show(&format!("{} members leave, the others take over their partitions", leaving.len()), (rounds, elapsed));
     ensure(rounds == 1 || node.kind == BrokerKind::Kafka, || {
-        format!("{rounds} rounds where nobody gives anything up")
+        format!("convergence took {rounds} rounds although no partition was revoked")
     })?;
 
     for member in &mut leaving {
@@ -254,8 +257,8 @@ pub(in super::super) fn many_kip848_members(context: &ScenarioContext<'_>) -> Re
     }
     members.append(&mut leaving);
     show(
-        &format!("{} come back, the others give up half", MEMBERS / 2),
-        await_convergence(&mut members, EXPANDED_PARTITIONS).context("they come back")?,
+        &format!("{} members rejoin, the others revoke half of their partitions", MEMBERS / 2),
+        await_convergence(&mut members, EXPANDED_PARTITIONS).context("rejoining the group")?,
     );
     node.stop()
 }

@@ -40,15 +40,15 @@ enum RequestSchedule {
 }
 
 impl RequestSchedule {
-    /// Returns the pace for each request kind: real time for `THALWEG_CONFORMANCE_HEARTBEAT_SECONDS` if set, or else a
-    /// fixed number of rounds.
+    /// Returns the schedule for each request kind: real time for `THALWEG_CONFORMANCE_HEARTBEAT_SECONDS` if set, or
+    /// else a fixed number of rounds.
     fn from_env() -> RequestSchedule {
         let seconds = std::env::var("THALWEG_CONFORMANCE_HEARTBEAT_SECONDS").ok();
         let seconds = seconds.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
         seconds.map_or(RequestSchedule::Rounds(HEARTBEATS_PER_MEMBER), RequestSchedule::RealTime)
     }
 
-    /// Returns the share of this pace for one alternation.
+    /// Returns the part of this schedule that runs in one alternation.
     fn per_alternation(self) -> RequestSchedule {
         match self {
             RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / ALTERNATIONS as usize),
@@ -136,7 +136,7 @@ impl RequestKind {
     }
 }
 
-/// The node's cost of the requests of one kind.
+/// The node's CPU cost for the requests of one kind.
 #[derive(Default)]
 struct CpuCost {
     requests: usize,
@@ -144,7 +144,7 @@ struct CpuCost {
 }
 
 impl CpuCost {
-    /// Sends one share of requests of a kind and adds their cost.
+    /// Sends one alternation's requests of a kind and adds their cost.
     fn add(
         &mut self,
         pid: u32,
@@ -252,7 +252,7 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
     // Each join bumps the group epoch, so the first members only converge on their second heartbeat.
     (0..3)
         .try_for_each(|_| CONSUMER_HEARTBEAT.send_round(&mut modern, &mut connections))
-        .context("joins of KIP-848")?;
+        .context("joining the KIP-848 groups")?;
     let [mut smallest, mut classics, mut moderns] = [CpuCost::default(), CpuCost::default(), CpuCost::default()];
     for _ in 0..ALTERNATIONS {
         let step = schedule.per_alternation();
@@ -264,18 +264,18 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
         [smallest.per_request_us(), classics.per_request_us(), moderns.per_request_us()];
     let mode = match schedule {
         RequestSchedule::Rounds(rounds) => {
-            format!("{rounds} rounds in {ALTERNATIONS} turns over {CONNECTIONS} connections")
+            format!("{rounds} rounds in {ALTERNATIONS} alternations over {CONNECTIONS} connections")
         }
         RequestSchedule::RealTime(lasts) => {
             format!(
-                "{} s each in {ALTERNATIONS} turns, every member at its own time on its own connection",
+                "{} s each in {ALTERNATIONS} alternations, every member on its own schedule and connection",
                 lasts.as_secs()
             )
         }
     };
     context.report_measurement(&format!(
-        "CPU of {GROUPS} groups of {MEMBERS_PER_GROUP}, {mode}: {classics:.2} us a Heartbeat, {moderns:.2} us a \
-         ConsumerGroupHeartbeat, {smallest:.2} us an ApiVersions"
+        "CPU for {GROUPS} groups of {MEMBERS_PER_GROUP}, {mode}: {classics:.2} us per Heartbeat, {moderns:.2} us per \
+         ConsumerGroupHeartbeat, {smallest:.2} us per ApiVersions"
     ));
     // Allow one CPU clock tick of measurement error per alternation.
     let grain = f64::from(ALTERNATIONS) * TICK_US / (HEARTBEATS_PER_MEMBER * GROUPS * MEMBERS_PER_GROUP) as f64;

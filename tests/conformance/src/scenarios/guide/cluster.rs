@@ -36,7 +36,7 @@ pub(super) fn run_cluster_page(reader: &Reader<'_>) -> Result<(), TestError> {
             "sh cluster" => fixed.run_block(reader, &block),
             "sh dynamic" => dynamic.run_block(reader, &block),
             kind if DISPLAY_ONLY_BLOCKS.contains(&kind) => Ok(()),
-            other => fail(format!("no test knows blocks of the kind `{other}` here")),
+            other => fail(format!("no test handles blocks of kind `{other}` on this page")),
         };
         done.map_err(|error| error.context(&block.location))?;
     }

@@ -22,7 +22,7 @@ pub(super) fn check_exactly_once_after_kill(reader: &Reader<'_>) -> Result<(), T
     check_postgres_clients(reader, &port)?;
     // A graceful shutdown commits the final results.
     let status = query.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the end of the query: {status}"))?;
+    ensure(status.success(), || format!("the query exited with {status}"))?;
     let count = count(reader)?;
     ensure(count == Some(40), || format!("40 sales were counted as {count:?}"))
 }
@@ -33,7 +33,7 @@ fn check_postgres_clients(reader: &Reader<'_>, port: &str) -> Result<(), TestErr
         let mut psql = Command::new(psql);
         psql.args(["-h", "127.0.0.1", "-p", port, "-U", "guide", "-tA", "-c", "SELECT shop, n FROM sold"]);
         let output = run(&mut psql, CLIENT_DEADLINE)?.stdout_text();
-        ensure(output == "Ulm|40\n", || format!("psql reads {output:?}"))?;
+        ensure(output == "Ulm|40\n", || format!("psql returned {output:?}"))?;
     }
     let python = external_tools::python().and_then(|python| Ok((python, external_tools::pg8000()?)));
     if let Some((python, dir)) = reader.ctx.peer("pg8000", python)? {

@@ -19,7 +19,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterR
         for topic in &dir.topics {
             let partitions = topic.partitions.iter().map(|index| {
                 let started = start_move(manager, &dir.path, &topic.name, *index).inspect_err(|error| {
-                    tracing::info!(topic = %telemetry::sanitize(&topic.name), index, %error, "a replica is not moved");
+                    tracing::info!(topic = %telemetry::sanitize(&topic.name), index, %error, "failed to move a replica to another log directory");
                 });
                 AlterReplicaLogDirPartitionResult {
                     partition_index: *index,
@@ -52,7 +52,7 @@ fn start_move(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> 
         ApiError::new(ErrorCode::LogDirNotFound, reason)
     })?;
     if manager.log_dirs[to].is_offline() {
-        return Err(ApiError::new(ErrorCode::KafkaStorageError, format!("{path} is offline")));
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, format!("log directory {path} is offline")));
     }
     let partition = manager.partition_by_name(topic, index).inspect_err(|error| {
         // `kafka-reassign-partitions` specifies a replica's log directory before this node hosts the replica.

@@ -82,7 +82,7 @@ fn identity(caller: &Caller, session: &mut Session, requested: &[u8]) -> Result<
 pub(crate) fn unsupported_version_reply(correlation_id: i32) -> Reply {
     let to = ReplyTo { key: ApiKey::ApiVersions, version: 0, correlation_id };
     let versions =
-        crate::api::supported_versions(ApiKey::ApiVersions).expect("ApiVersions is served on every listener");
+        crate::api::supported_versions(ApiKey::ApiVersions).expect("ApiVersions should be supported on every listener");
     let known = ApiVersion {
         api_key: ApiKey::ApiVersions.code(),
         min_version: *versions.start(),

@@ -94,7 +94,7 @@ fn accept_push(
     }
     let codec = CODECS.into_iter().chain([Codec::None]).find(|codec| *codec as i8 == request.compression_type);
     let Some(codec) = codec else {
-        return reject(ErrorCode::UnsupportedCompressionType, "there is no such compression");
+        return reject(ErrorCode::UnsupportedCompressionType, "unsupported compression type");
     };
     let mut metrics = Vec::new();
     if record::decompress(codec, &request.metrics, MAX_DECOMPRESSION_RATIO.saturating_mul(bytes_max), &mut metrics)

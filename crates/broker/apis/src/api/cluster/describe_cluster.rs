@@ -19,9 +19,13 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
             BROKERS | CONTROLLERS => (
                 // Version 0 has no way to request the other endpoint type.
                 if caller.version() == 0 { ErrorCode::InvalidRequest } else { ErrorCode::MismatchedEndpointType },
-                "this listener describes the other kind of endpoint: ask a broker for brokers, a controller for controllers".to_owned(),
+                "mismatched endpoint type: ask a broker to describe brokers, and a controller to describe controllers"
+                    .to_owned(),
             ),
-            other => (ErrorCode::UnsupportedEndpointType, format!("endpoint type {other} is neither 1 (brokers) nor 2 (controllers)")),
+            other => (
+                ErrorCode::UnsupportedEndpointType,
+                format!("endpoint type {other} is neither 1 (brokers) nor 2 (controllers)"),
+            ),
         };
         return caller.reply_error(request, &ApiError::new(code, reason));
     }

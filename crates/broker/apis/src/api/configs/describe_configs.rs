@@ -77,7 +77,10 @@ fn entries(context: &NodeContext, resource: &DescribeConfigsResource<'_>) -> Res
         resource::BROKER => match name.parse::<i32>() {
             Ok(id) if id == context.node_id.0 => Ok(context.broker_config_entries(&image)),
             _ => {
-                let reason = format!("this is broker {}: ask broker {name} for its configs", context.node_id);
+                let reason = format!(
+                    "this is broker {}; send the request for the configs of broker {name} to that broker",
+                    context.node_id
+                );
                 Err(ApiError::new(ErrorCode::InvalidRequest, reason))
             }
         },

@@ -54,7 +54,7 @@ pub(crate) fn alter(
         *in_force = levels;
         let all = in_force.effective_levels();
         let level = |name: &&str| all.get(*name).or_else(|| all.get(ROOT_LOGGER)).copied().unwrap_or_default();
-        Ok(names.iter().map(|name| format!("the log level of {name} is {} now", level(name))).collect())
+        Ok(names.iter().map(|name| format!("set the log level of {name} to {}", level(name))).collect())
     })
 }
 
@@ -63,18 +63,18 @@ fn change(levels: &mut LogLevels, config: &AlterableConfig<'_>) -> Result<(), Ap
     let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
     let logger = &*config.name;
     match (config.config_operation, config.value.as_deref()) {
-        (SET, None) => Err(invalid_request(format!("a level for {} is missing", telemetry::sanitize(logger)))),
+        (SET, None) => Err(invalid_request(format!("no log level given for logger {}", telemetry::sanitize(logger)))),
         (SET, Some(level)) if VALID_LOG_LEVELS.contains(&level) => {
             levels.set(logger, level).map_err(|error| invalid(error.into()))
         }
         (SET, Some(level)) => {
             let level = telemetry::sanitize(level);
-            Err(invalid(format!("`{level}` is no log level: valid are {}", VALID_LOG_LEVELS.join(", "))))
+            Err(invalid(format!("invalid log level `{level}`; valid levels are {}", VALID_LOG_LEVELS.join(", "))))
         }
         (DELETE, _) if logger == ROOT_LOGGER => levels.unset(logger).map_err(|error| invalid_request(error.into())),
         (DELETE, _) => levels.unset(logger).map_err(|error| invalid(error.into())),
         (operation, _) => {
-            Err(invalid_request(format!("operation {operation} is not for a logger: set or delete its level")))
+            Err(invalid_request(format!("operation {operation} is not supported for loggers; use SET or DELETE")))
         }
     }
 }
@@ -83,6 +83,9 @@ fn check_node(node: NodeId, name: &str) -> Result<(), ApiError> {
     if name.parse() == Ok(node.0) {
         return Ok(());
     }
-    let reason = format!("this is broker {node}: ask broker `{}` for its loggers", telemetry::sanitize(name));
+    let reason = format!(
+        "this is broker {node}; send the request for the loggers of broker `{}` to that broker",
+        telemetry::sanitize(name)
+    );
     Err(ApiError::new(ErrorCode::InvalidRequest, reason))
 }

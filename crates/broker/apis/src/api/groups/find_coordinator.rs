@@ -97,7 +97,7 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
         GROUP => Ok(CoordinatorType::Groups),
         TRANSACTION => Ok(CoordinatorType::Transactions),
         SHARE if caller.version() >= SHARE_MIN_VERSION => Ok(CoordinatorType::Share),
-        _ => Err("there is no such kind of coordinator in this version"),
+        _ => Err("the coordinator key type is not supported by this request version"),
     };
     let kind = match kind {
         Ok(kind) => kind,
@@ -128,7 +128,7 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
     Reply::Deferred(Box::pin(async move {
         let failed = create_topic(&broker, kind, &caller).await.err();
         if let Some(error) = &failed {
-            tracing::warn!(%error, "{} cannot be made: nothing of its kind can be coordinated", kind.topic());
+            tracing::warn!(%error, "failed to create {}; its coordinators are unavailable", kind.topic());
         }
         denied.extend(find(&broker, kind, &listener, allowed, failed.as_ref()));
         caller.encode_delayed(&response(caller.version(), denied))
@@ -139,7 +139,7 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
 /// retrying and sees nothing else.
 fn missing_topic_error(kind: CoordinatorType, failed: Option<&ApiError>) -> ApiError {
     let reason = match failed {
-        Some(failed) => format!("{} cannot be made: {}", kind.topic(), failed.message),
+        Some(failed) => format!("failed to create {}: {}", kind.topic(), failed.message),
         None => format!("{} does not exist", kind.topic()),
     };
     ApiError::new(ErrorCode::CoordinatorNotAvailable, reason)
@@ -287,7 +287,7 @@ mod tests {
     fn error_explains_why_coordinator_is_unavailable() {
         let failed = ApiError::new(ErrorCode::InvalidReplicationFactor, "3 replicas need 3 brokers");
         let error = missing_topic_error(CoordinatorType::Groups, Some(&failed));
-        assert_eq!(error.code, ErrorCode::CoordinatorNotAvailable, "a client asks again");
+        assert_eq!(error.code, ErrorCode::CoordinatorNotAvailable, "the error should be retriable");
         assert!(error.message.contains("3 replicas need 3 brokers"), "{error}");
     }
 }

@@ -17,7 +17,7 @@ const NULLABLE_PROTOCOL_MIN_VERSION: i16 = 7;
 pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &JoinGroupRequest<'_>) -> Reply {
     let version = caller.version();
     if request.group_id.is_empty() {
-        let error = ApiError::new(ErrorCode::InvalidGroupId, "a group has a name");
+        let error = ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty");
         let member_id = Cow::Owned(request.member_id.to_string());
         return caller.reply_now(&JoinGroupResponse { member_id, ..error_response(&error, version) });
     }

@@ -20,7 +20,8 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &Syn
         return caller.reply_error(request, &ApiError::new(ErrorCode::InconsistentGroupProtocol, reason));
     }
     if request.group_id.is_empty() {
-        return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidGroupId, "a group has a name"));
+        return caller
+            .reply_error(request, &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"));
     }
     if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.reply_error(request, &error);

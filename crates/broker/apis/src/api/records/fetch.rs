@@ -47,7 +47,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     let deadline = broker.context.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let signal = Arc::new(Signal::default());
-    // Register here, not inside the future: the very next frame may be a nudge.
+    // Register here, not inside the future: the very next frame may be a nudge, a Fetch with which the follower
+    // completes this one early (see `followers`).
     let listed = followers::list(&broker, &plan, &signal);
     Reply::Deferred(Box::pin(async move {
         let _listed = listed;

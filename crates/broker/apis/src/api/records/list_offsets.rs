@@ -164,7 +164,7 @@ async fn find_remote_offset(
         Some(Ok(found)) => found,
         Some(Err(_)) => Err(ApiError::new(
             ErrorCode::UnknownServerError,
-            "internal error: a tiered storage offset lookup broke an invariant",
+            "internal error: a tiered storage offset lookup violated an invariant",
         )),
         None => Err(ApiError::new(ErrorCode::RequestTimedOut, "tiered storage offset lookup timed out")),
     }

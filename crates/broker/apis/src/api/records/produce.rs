@@ -399,7 +399,7 @@ fn append(
     decompressed_left: &mut usize,
 ) -> Result<AppendedBatch, ProduceError> {
     let Target { partition, new_transaction: new, unverified_txn, schema_error } = target;
-    debug_assert!(unverified_txn.is_none(), "transactions are verified before the append");
+    debug_assert!(unverified_txn.is_none(), "transactions should be verified before the append");
     if let Some(rejection) = schema_error {
         return Err((*rejection).into());
     }

@@ -55,7 +55,11 @@ async fn run_on_group(
 }
 
 fn check_id(group: &str) -> Result<(), ApiError> {
-    if group.is_empty() { Err(ApiError::new(ErrorCode::InvalidGroupId, "a group has a name")) } else { Ok(()) }
+    if group.is_empty() {
+        Err(ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"))
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns the error's message, unless it is empty.

@@ -67,7 +67,7 @@ async fn send_to_coordinator(
     }
     let endpoint = image.broker(leader).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
     let Some((host, port)) = endpoint else {
-        let reason = format!("{topic}-{index} has no leader that is reachable");
+        let reason = format!("{topic}-{index} has no reachable leader");
         return Err(ApiError::new(ErrorCode::CoordinatorNotAvailable, reason));
     };
     let address = Address { host: host.to_owned(), port };

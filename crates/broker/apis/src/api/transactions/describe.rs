@@ -88,7 +88,7 @@ pub(crate) fn handle_list(
         Some(pattern) => match group_coordinator::compile_anchored(pattern) {
             Ok(pattern) => Some(pattern),
             Err(reason) => {
-                let reason = format!("the pattern of transactional ids is no regular expression: {reason}");
+                let reason = format!("the transactional ID pattern is not a valid regular expression: {reason}");
                 return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidRegularExpression, reason));
             }
         },

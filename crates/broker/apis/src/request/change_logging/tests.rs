@@ -35,12 +35,12 @@ fn topic_and_config_changes_are_logged() {
     let records = [topic("rides", 1), partition(1, 0), partition(1, 1), config(2, "rides", "retention.ms", Some("5"))];
     assert_eq!(
         describe_changes(&image, &records),
-        ["topic rides is made, with 2 partitions", "retention.ms of topic rides is set to 5"]
+        ["created topic rides with 2 partitions", "set retention.ms of topic rides to 5"]
     );
     records.iter().for_each(|(record, _)| image.apply(record, &mut MetadataChanges::default()));
-    assert_eq!(describe_changes(&image, &[partition(1, 2)]), ["topic rides has 3 partitions now"]);
+    assert_eq!(describe_changes(&image, &[partition(1, 2)]), ["increased topic rides to 3 partitions"]);
     let removed = RemoveTopicRecord { topic_id: Uuid(1), ..RemoveTopicRecord::default() };
-    assert_eq!(describe_changes(&image, &[(MetadataRecord::RemoveTopic(removed), 0)]), ["topic rides is deleted"]);
+    assert_eq!(describe_changes(&image, &[(MetadataRecord::RemoveTopic(removed), 0)]), ["deleted topic rides"]);
     let configs = [
         config(4, "", "log.retention.ms", None),
         config(4, "1", "ssl.key.password", Some("secret")),
@@ -49,9 +49,9 @@ fn topic_and_config_changes_are_logged() {
     assert_eq!(
         describe_changes(&image, &configs),
         [
-            "log.retention.ms of all brokers is its default again",
-            "ssl.key.password of broker 1 is set",
-            "consumer.session.timeout.ms of group a\\nb is set to 9",
+            "reset log.retention.ms of all brokers to its default",
+            "set ssl.key.password of broker 1",
+            "set consumer.session.timeout.ms of group a\\nb to 9",
         ]
     );
 }
@@ -61,5 +61,5 @@ fn logged_changes_per_request_are_capped() {
     let many: Vec<VersionedRecord> = (0..1000).map(|id| topic(&format!("t{id}"), id + 1)).collect();
     let messages = describe_changes(&MetadataImage::default(), &many);
     assert_eq!(messages.len(), MAX_LOGGED_CHANGES + 1);
-    assert_eq!(messages.last().map(String::as_str), Some("and 980 changes more by the same request"));
+    assert_eq!(messages.last().map(String::as_str), Some("and 980 more changes by the same request"));
 }

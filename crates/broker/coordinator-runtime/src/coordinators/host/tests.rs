@@ -116,7 +116,7 @@ fn requests_fail_with_load_in_progress_until_shard_is_loaded() {
     let rig = ShardFixture::new();
     assert_eq!(rig.commit_error_code(), ErrorCode::CoordinatorLoadInProgress);
     assert!(rig.host.is_load_due());
-    assert_eq!(rig.host.collect_metrics(|_| panic!("there is no machine yet")), ("loading", 0));
+    assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should not exist yet")), ("loading", 0));
     rig.load();
     assert!(!rig.host.is_load_due());
     assert_eq!(rig.commit_error_code(), ErrorCode::None);
@@ -133,9 +133,9 @@ fn unreadable_log_closes_shard_without_reload() {
     rig.partition.append_internal(&builder.build(), Timestamp(0)).unwrap();
     rig.flush();
     rig.load();
-    assert!(!rig.host.is_load_due(), "it would be loaded for ever");
+    assert!(!rig.host.is_load_due(), "a failed load should not be retried forever");
     assert_eq!(rig.commit_error_code(), ErrorCode::NotCoordinator);
-    assert_eq!(rig.host.collect_metrics(|_| panic!("the machine is gone")), ("closed", 0));
+    assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should have been dropped")), ("closed", 0));
 }
 
 /// An operation's records form one batch, which here is larger than one log read.
@@ -146,7 +146,11 @@ fn batch_larger_than_read_size_is_reloaded() {
     let mut reply = rig.commit_offsets(40_000).unwrap();
     rig.flush();
     assert!(matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
-    assert_eq!(rig.partition.read_internal(types::Offset::ZERO, 1).unwrap().len(), rig.partition_bytes(), "one batch");
+    assert_eq!(
+        rig.partition.read_internal(types::Offset::ZERO, 1).unwrap().len(),
+        rig.partition_bytes(),
+        "the records should form one batch"
+    );
     let again = rig.reload_shard();
     let mut offsets = 0;
     again.collect_metrics(|groups| offsets = groups.offsets().for_group("g").map_or(0, |topics| topics["t"].len()));
@@ -158,7 +162,7 @@ fn reply_is_sent_at_high_watermark_and_updates_metrics() {
     let rig = ShardFixture::new();
     rig.load();
     let mut reply = rig.commit_offset().unwrap();
-    assert!(reply.try_recv().is_err(), "its record is not on disk");
+    assert!(reply.try_recv().is_err(), "the reply should wait until its record is on disk");
     assert_eq!(rig.host.collect_metrics(|_| ()), ("active", 1));
     let (groups, coordinator) = (&rig.metrics.groups, &rig.metrics.groups.coordinator);
     assert_eq!((coordinator.append_seconds.count(), coordinator.commit_seconds.count()), (1, 0));
@@ -169,7 +173,7 @@ fn reply_is_sent_at_high_watermark_and_updates_metrics() {
     assert_eq!(rig.host.collect_metrics(|machine| seen = machine.ids().count()), ("active", 0));
     assert_eq!((seen, groups.offset_commits.get()), (1, 1));
     assert_eq!(rig.host.collect_metrics(|_| ()), ("active", 0));
-    assert_eq!(groups.offset_commits.get(), 1, "counted once");
+    assert_eq!(groups.offset_commits.get(), 1, "the commit should be counted once");
 }
 
 #[test]
@@ -180,7 +184,7 @@ fn closing_shard_flushes_metrics_and_fails_pending_requests() {
     rig.disk.fail_after(Some(0));
     rig.flush();
     assert_eq!(waits.try_recv().unwrap().unwrap_err().code, ErrorCode::NotCoordinator);
-    assert_eq!(rig.host.collect_metrics(|_| panic!("the machine is gone")), ("closed", 0));
+    assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should have been dropped")), ("closed", 0));
     assert_eq!(rig.metrics.groups.offset_commits.get(), 1);
 }
 
@@ -215,5 +219,5 @@ fn i1_later_leaders_high_watermark_does_not_ack_commit() {
     rig.load();
     let mut reply = rig.commit_offset().unwrap();
     assert_eq!(rig.partition.high_watermark(), types::Offset(1));
-    assert!(reply.try_recv().is_err(), "its record was cut off");
+    assert!(reply.try_recv().is_err(), "a truncated record should not be acknowledged");
 }

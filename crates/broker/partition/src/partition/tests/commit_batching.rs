@@ -38,7 +38,7 @@ impl LeaderFollowerFixture {
     fn produce_with(&self, signal: Signal) {
         let bytes = batch();
         let written = self.partition.append_produced(&ValidBatch::internal(&bytes).unwrap(), -1, None, Timestamp(0));
-        let awaited = written.unwrap().awaited_records.expect("it is not committed yet");
+        let awaited = written.unwrap().awaited_records.expect("the batch should not be committed yet");
         assert_eq!(self.partition.wait_committed(awaited, &Arc::new(signal), &mut CommitGroup::default()), Ok(false));
     }
 
@@ -84,10 +84,10 @@ fn producer_requests_are_batched_for_disk_and_follower() {
         pair.partition.watch(&Arc::default(), Event::RecordsVisible);
         assert!(!pair.commit_once() && !pair.fetch(6) && woken.load(Ordering::Relaxed) == 0);
     }
-    assert!(pair.fetch(3), "committed records are never held back");
+    assert!(pair.fetch(3), "committed records should never be held back");
     pair.produce();
     assert!(pair.commit_once() && pair.fetch(6) && woken.load(Ordering::Relaxed) == 1);
-    assert_eq!(pair.partition.high_watermark(), Offset(6), "the follower has not said that it has them");
+    assert_eq!(pair.partition.high_watermark(), Offset(6), "the follower has not acknowledged the records yet");
 }
 
 #[test]
@@ -119,10 +119,10 @@ fn producer_requests_are_batched_for_follower_with_pagecache() {
     pair.clock.advance(1);
     assert!(!pair.fetch(9));
     pair.produce();
-    assert!(!pair.fetch(9), "two more are expected");
+    assert!(!pair.fetch(9), "the delay should last until two more requests arrive");
     pair.clock.advance(2);
     pair.commit_once();
-    assert!(pair.fetch(9), "the committer ends the hold, though it has nothing to sync");
+    assert!(pair.fetch(9), "the committer should end the delay even with nothing to sync");
 }
 
 /// The committer may be stuck in a sync. That must not make followers fall out of the ISR.

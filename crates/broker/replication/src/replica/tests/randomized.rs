@@ -222,7 +222,7 @@ impl Simulation {
         node.log.truncate(end);
         node.durable_len = node.durable_len.min(end);
         node.high_watermark = node.high_watermark.min(end);
-        node.replica.as_mut().expect("it runs").on_truncated(offset(end));
+        node.replica.as_mut().expect("the node should be running").on_truncated(offset(end));
     }
 
     fn append(&mut self, fetch_id: FollowerFetchId, from: usize, records: &[Record], high_watermark: Offset) {
@@ -238,7 +238,7 @@ impl Simulation {
                 None => node.log.push(*record),
             }
         }
-        let replica = node.replica.as_mut().expect("it runs");
+        let replica = node.replica.as_mut().expect("the node should be running");
         replica.on_appended(offset(node.log.len()));
         replica.on_fetch_response(high_watermark);
     }
@@ -345,17 +345,25 @@ impl Simulation {
             for (offset, record) in node.log[..committed].iter().enumerate().skip(self.committed.len().min(committed)) {
                 let copies = self.nodes.iter().filter(|node| node.log[..node.durable_len].get(offset) == Some(record));
                 if copies.count() < ISR_MIN {
-                    return Err(format!("I10: {record:?} at {offset} is committed by node {at}, and on too few disks"));
+                    return Err(format!(
+                        "I10: node {at} committed {record:?} at offset {offset}, but too few replicas have it on disk"
+                    ));
                 }
                 self.committed.insert(offset, *record);
             }
             let differs = self.committed.range(..committed).find(|(offset, record)| node.log[**offset] != **record);
             if let Some((offset, record)) = differs {
-                return Err(format!("I6: node {at} shows {:?} at {offset}, it was {record:?}", node.log[*offset]));
+                return Err(format!(
+                    "I6: node {at} exposes {:?} at offset {offset}, but {record:?} was committed there",
+                    node.log[*offset]
+                ));
             }
             // Ignore a stale leader that has not yet learned that it was replaced.
             if replica.leader().1 == self.leader_and_isr.leader_epoch && node.log.len() < self.committed.len() {
-                return Err(format!("I2: node {at} leads without the record at {}", node.log.len()));
+                return Err(format!(
+                    "I2: node {at} is the leader but lacks the committed record at offset {}",
+                    node.log.len()
+                ));
             }
         }
         Ok(())
@@ -386,7 +394,7 @@ impl Simulation {
         if all && logs.iter().all(|log| *log == logs[0]) {
             return Ok(());
         }
-        Err(format!("it does not heal: {:?}, {:?}", self.leader_and_isr, committed.collect::<Vec<_>>()))
+        Err(format!("the replicas did not converge: {:?}, {:?}", self.leader_and_isr, committed.collect::<Vec<_>>()))
     }
 }
 

@@ -68,7 +68,7 @@ impl ClientPolicies {
         if has_other_configs || changes.quotas {
             match connection_limits(config, new) {
                 Ok(limits) => self.quotas.set_limits(limits),
-                Err(reason) => tracing::error!(%reason, "the limits of connections stay as they are"),
+                Err(reason) => tracing::error!(%reason, "invalid connection limits; keeping the current ones"),
             }
         }
     }
@@ -124,8 +124,9 @@ fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<Quota
     let mut per_ip_overrides = BTreeMap::new();
     for word in config::list_items(&value("max.connections.per.ip.overrides")) {
         let parsed = word.rsplit_once(':').and_then(|(ip, max)| Some((ip.parse().ok()?, max.parse().ok()?)));
-        let (ip, max) =
-            parsed.ok_or_else(|| format!("`{word}` in max.connections.per.ip.overrides is not ADDRESS:COUNT"))?;
+        let (ip, max) = parsed.ok_or_else(|| {
+            format!("invalid entry `{word}` in max.connections.per.ip.overrides: expected ADDRESS:COUNT")
+        })?;
         per_ip_overrides.insert(ip, max);
     }
     Ok(QuotaLimits {

@@ -45,7 +45,7 @@ impl ControllerRegistrar {
             && !request.listeners.iter().any(|listener| listener.host == at.host && listener.port == at.port)
         {
             let at = format!("{}:{}", at.host, at.port);
-            tracing::warn!(%at, "another controller has registered with this node.id: give each node an id of its own");
+            tracing::warn!(%at, "another controller has registered with this node.id; give each node a unique ID");
             self.next = Some(now.plus_millis(DUPLICATE_ID_CHECK_INTERVAL_MS));
         }
         let (broker, request) = (Arc::clone(broker), request.clone());

@@ -96,7 +96,7 @@ fn label(fields: &BTreeMap<&str, &Value>, world: &TestResources) -> String {
 
 fn error(code: i64) -> String {
     let code = i16::try_from(code).ok().and_then(ErrorCode::from_code);
-    match code.expect("a known error") {
+    match code.expect("the error code should be known") {
         ErrorCode::None => "ok".to_owned(),
         code => code.name().to_owned(),
     }
@@ -134,7 +134,7 @@ fn format_struct(value: &Value, is_top: bool, world: &TestResources) -> String {
 fn status(status: &Value) -> String {
     let Value::Struct(fields) = status else { return String::new() };
     let field = |field_name: &str| fields.iter().find(|(name, _)| name == field_name).map(|(_, value)| value);
-    let code = field("status_code").and_then(as_i64).expect("a status has a code");
+    let code = field("status_code").and_then(as_i64).expect("a status should have a code");
     let is_unauthorized = field("status_detail").and_then(string).is_some_and(|text| text.contains("Unauthorized"));
     format!(" status:{code}{}", if is_unauthorized { ",unauthorized" } else { "" })
 }

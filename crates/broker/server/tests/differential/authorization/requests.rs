@@ -60,7 +60,7 @@ fn default<T: Default>() -> T {
 /// The resources that requests refer to.
 pub(super) struct TestResources {
     ids: BTreeMap<&'static str, Uuid>,
-    /// The producer of the transactional id `authorized_names`.
+    /// The producer ID and epoch of the transactional ID `own`.
     producer: (i64, i16),
     /// The producer ID of the transactional ID `own.ended`.
     ended_producer_id: i64,
@@ -413,7 +413,7 @@ fn create_topics_request(names: [&'static str; 4]) -> create::CreateTopicsReques
 }
 
 /// Returns the request for a table line, or `None` if the API is not supported yet.
-#[rustfmt::skip] // a table reads better with one line a request
+#[rustfmt::skip] // One line per request is easier to read.
 pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api.as_str(), version, request.as_str()) {
         ("Produce", _, "by id") => |w, o| o.send(w, 13, &o.produce(&IDS, false)),

@@ -1,5 +1,5 @@
-//! The share group rows of the table. `own.share` has a member subscribed to `authorized_names` and `other`, `own.share2` is used to
-//! acquire records, and `own.share3` has offsets but no members.
+//! The share group rows of the authorization table. `own.share` has a member subscribed to `own` and `other`,
+//! `own.share2` is used to acquire records, and `own.share3` has offsets but no members.
 
 use super::requests::{AuthorizationProbe, TestResources};
 use crate::script::Script;
@@ -99,7 +99,7 @@ fn describe_offsets_request(
 }
 
 /// Returns the request for a table line. Kafka fails on a fetch from an unknown topic, so that request is skipped.
-#[rustfmt::skip] // a table reads better with one line a request
+#[rustfmt::skip] // One line per request is easier to read.
 pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api, request) {
         ("ShareGroupHeartbeat", _) => |w, o| o.send(w, 1, &join_request("own.share2", "taker", &["own"])),

@@ -1,5 +1,5 @@
-//! The streams group rows of the table. `own.streams` has a member that reads `authorized_names` and `other`; the other groups get
-//! members only during their requests.
+//! The streams group rows of the authorization table. `own.streams` has a member that reads `own` and `other`; the
+//! other groups get members only during their requests.
 
 use super::requests::AuthorizationProbe;
 use crate::script::Script;

@@ -32,7 +32,7 @@ const ROLES: &[Role] = &[
     },
     Role {
         name: "observe",
-        description: "view each resource and how it is set up, without reading records",
+        description: "view resources and their configs, without reading records",
         permissions: &[
             (ResourceType::Topic, &[Operation::Describe, Operation::DescribeConfigs]),
             (ResourceType::Group, &[Operation::Describe, Operation::DescribeConfigs]),
@@ -171,10 +171,10 @@ mod tests {
         let on = |word: &str, kind| word.parse::<PermissionArg>().map(|permissions| permissions.operations_for(kind));
         assert_eq!(on("read", ResourceType::Topic), Ok(vec![Operation::Read]));
         assert_eq!(on("alter-configs", ResourceType::Group), Ok(vec![Operation::AlterConfigs]));
-        assert_eq!(on("write", ResourceType::Group), Ok(Vec::new()), "nobody writes to a group");
+        assert_eq!(on("write", ResourceType::Group), Ok(Vec::new()), "write does not apply to groups");
         assert_eq!(on("produce", ResourceType::TransactionalId), Ok(vec![Operation::Write]));
         assert!(on("fly", ResourceType::Topic).is_err());
-        let observed = on("observe", ResourceType::Topic).expect("a role").into_iter().collect();
+        let observed = on("observe", ResourceType::Topic).expect("the role should exist").into_iter().collect();
         assert_eq!(format_operations(ResourceType::Topic, &observed), "observe");
     }
 }

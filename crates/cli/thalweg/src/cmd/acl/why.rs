@@ -19,7 +19,9 @@ pub(super) async fn explain(
 ) -> Result<(), Failure> {
     let (authorizer, super_users_known) = admin.build_authorizer().await?;
     if !super_users_known {
-        eprintln!("thalweg: this broker does not tell its super.users: if the user is one, everything is allowed");
+        eprintln!(
+            "thalweg: this broker does not expose super.users; if the user is a super user, everything is allowed"
+        );
     }
     let principal = Principal::parse(principal).ok_or_else(|| Failure::msg("the user name is missing or invalid"))?;
     let host = host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));

@@ -86,10 +86,10 @@ mod tests {
         for shift in 0..63 {
             for micros in [1_u64 << shift, (1 << shift) + (1 << shift) / 3, (2 << shift) - 1] {
                 let (index, found) = (bucket_index(micros), bucket_midpoint(bucket_index(micros)));
-                assert!(index >= last, "buckets are in order: {micros}");
+                assert!(index >= last, "bucket indexes should be monotonic: {micros}");
                 last = index;
                 let off = found.abs_diff(micros) as f64 / micros as f64;
-                assert!(off <= 0.016, "{micros} is found as {found}");
+                assert!(off <= 0.016, "{micros} is reported as {found}");
             }
         }
     }

@@ -26,7 +26,7 @@ struct SentBatch {
     send_times: Vec<Instant>,
 }
 
-/// Returns `size + TEXT_BYTES` pseudo-random letters.
+/// Returns `size + RANDOM_TEXT_BYTES` pseudo-random letters.
 pub(super) fn random_letters(size: usize) -> Vec<u8> {
     let mut rng = SeededRng::new(1);
     (0..size + RANDOM_TEXT_BYTES).map(|_| b'A' + rng.below(26) as u8).collect()

@@ -38,7 +38,9 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
             Ok::<_, client::Error>(())
         };
         let read = tokio::time::timeout(timeout, read).await;
-        read.map_err(|_| Failure::msg(format!("a record of {topic} was not read for {} s", timeout.as_secs())))??;
+        read.map_err(|_| {
+            Failure::msg(format!("timed out waiting to consume a record from {topic} after {} s", timeout.as_secs()))
+        })??;
         latencies.add(at.elapsed());
         next = delivery.wait().await?.offset + 1;
     }
@@ -47,6 +49,6 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
         bytes: records * size as u64,
         elapsed: started.elapsed(),
         latencies,
-        latency_label: "from producer to consumer",
+        latency_label: "end-to-end latency",
     })
 }

@@ -14,8 +14,8 @@ pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Form
     let found = quorum.observers.iter().find(|observer| observer.node_id == node);
     let Some(controller) = found else {
         return Err(Failure::msg(format!(
-            "node {node} does not copy the metadata: format it with --no-initial-controllers, set \
-             controller.quorum.bootstrap.servers in its file, and start it"
+            "node {node} is not replicating the metadata log: format it with --no-initial-controllers, set \
+             controller.quorum.bootstrap.servers in its config file, and start it"
         )));
     };
     let mut endpoints = quorum.controllers.get(&node).cloned().unwrap_or_default();
@@ -32,7 +32,7 @@ pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Form
         )));
     }
     admin.add_controller(controller, &endpoints).await?;
-    print_voter_change(controller, "is a voter now", format)
+    print_voter_change(controller, "is now a voter", format)
 }
 
 /// Removes a voter from the quorum. If it is running, it keeps replicating the metadata log.
@@ -40,10 +40,10 @@ pub(super) async fn remove(admin: &Admin, node: i32, format: Format) -> Result<(
     let quorum = admin.describe_quorum().await?;
     let Some(controller) = quorum.voters.iter().find(|voter| voter.node_id == node) else {
         let ids: Vec<String> = quorum.voters.iter().map(|voter| voter.node_id.to_string()).collect();
-        return Err(Failure::msg(format!("there is no voter {node}: the quorum has {}", ids.join(", "))));
+        return Err(Failure::msg(format!("node {node} is not a voter; the voters are {}", ids.join(", "))));
     };
     admin.remove_controller(controller).await?;
-    print_voter_change(controller, "is no voter any more", format)
+    print_voter_change(controller, "is no longer a voter", format)
 }
 
 fn print_voter_change(controller: &QuorumReplica, action: &str, format: Format) -> Result<(), Failure> {

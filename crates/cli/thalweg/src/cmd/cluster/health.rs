@@ -5,7 +5,8 @@ use cli_common::output::{self, Failure};
 use client::{Admin, ClusterHealth};
 use serde_json::json;
 
-/// Maximum number of partitions listed individually. Only the JSON output of `check_health` lists all of them.
+/// Maximum number of partitions listed individually. Only the JSON output of `thalweg cluster health` lists all of
+/// them.
 pub(super) const MAX_LISTED_PARTITIONS: usize = 50;
 
 /// Succeeds if all brokers are online, every partition has a leader and is fully replicated, and the controllers are

@@ -35,7 +35,7 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
     if format == Format::Json {
         return Ok(());
     }
-    output::table(&["BROKER", "LOG DIR", "STATE", "REPLICAS", "THEIR SIZE", "FREE", "TOTAL"], &dirs)?;
+    output::table(&["BROKER", "LOG DIR", "STATE", "REPLICAS", "REPLICA SIZE", "FREE", "TOTAL"], &dirs)?;
     if replicas {
         output::print_line("")?;
         rows.sort();
@@ -192,13 +192,13 @@ pub(super) async fn features(admin: &Admin, change: FeatureChange, format: Forma
     if levels.is_empty() {
         return match format {
             Format::Json => output::json(&json!({"changed": {}})),
-            Format::Text => output::print_line("every feature has that level already"),
+            Format::Text => output::print_line("all features are already at the requested level"),
         };
     }
     admin.update_features(&levels, change.downgrade, change.dry_run).await?;
     if format == Format::Json {
         return output::json(&json!({"changed": levels, "dry_run": change.dry_run}));
     }
-    let verb = if change.dry_run { "could be" } else { "is" };
+    let verb = if change.dry_run { "can be set to" } else { "is" };
     levels.iter().try_for_each(|(name, level)| output::print_line(format_args!("{name} {verb} {level}")))
 }

@@ -62,7 +62,7 @@ fn plan_assignment(
     if selected.is_empty() {
         let subject =
             partition.map_or_else(|| format!("topic {topic}"), |partition| format!("partition {topic}-{partition}"));
-        return Err(Failure::msg(format!("there is no {subject}")));
+        return Err(Failure::msg(format!("{subject} does not exist")));
     }
     let changed = selected.into_iter().filter(|assignment| assignment.replicas != to);
     Ok(changed
@@ -78,7 +78,7 @@ fn print_plan(moves: &[PlannedReassignment], format: Format) -> Result<(), Failu
         });
     }
     if moves.is_empty() {
-        return output::print_line("nothing has to move");
+        return output::print_line("no reassignments are needed");
     }
     let ids = |nodes: &[i32]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let row = |one: &PlannedReassignment| {
@@ -92,7 +92,10 @@ fn print_plan(moves: &[PlannedReassignment], format: Format) -> Result<(), Failu
             cost.to_owned(),
         ]
     };
-    output::table(&["TOPIC", "PARTITION", "REPLICAS", "WILL BE", "COST"], &moves.iter().map(row).collect::<Vec<_>>())
+    output::table(
+        &["TOPIC", "PARTITION", "REPLICAS", "TARGET REPLICAS", "COST"],
+        &moves.iter().map(row).collect::<Vec<_>>(),
+    )
 }
 
 /// Shows or cancels the reassignments in progress.
@@ -103,7 +106,7 @@ pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: Format) 
         if !all.is_empty() {
             report_errors(admin.reassign(&all).await?)?;
         }
-        return output::print_line(format_args!("{} moves are cancelled", all.len()));
+        return output::print_line(format_args!("canceled {} reassignments", all.len()));
     }
     if format == Format::Json {
         return moves.iter().try_for_each(|one| {
@@ -113,7 +116,7 @@ pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: Format) 
         });
     }
     if moves.is_empty() {
-        return output::print_line("nothing is being moved");
+        return output::print_line("no reassignments in progress");
     }
     let ids = |nodes: &[i32]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let row = |one: &client::Reassignment| {

@@ -60,8 +60,7 @@ impl<'a> ConsumeProgress<'a> {
             None => Source::Standalone(Box::new(Consumer::new(client.clone(), options))),
             Some(group) => {
                 let Some(start) = command.from.fixed_start() else {
-                    let reason =
-                        "the last N records are no place for a group to begin: give --from a time or an offset";
+                    let reason = "a group cannot start at the last N records: pass a time or an offset to --from";
                     return Err(Failure::msg(reason));
                 };
                 let topics = topics.iter().map(|topic| topic.name.clone()).collect();
@@ -110,7 +109,7 @@ impl<'a> ConsumeProgress<'a> {
         }
         if beyond > 0 && beyond == all {
             return Err(Failure::msg(format!(
-                "there is no such offset in {}: begin at an offset up to the end, or --from latest with --follow",
+                "the offset is beyond the end of {}: use an earlier offset, or --from latest with --follow",
                 self.command.topic.join(", ")
             )));
         }
@@ -153,7 +152,7 @@ impl<'a> ConsumeProgress<'a> {
         if read.is_ok() && self.progress.records == 0 && !self.command.follow {
             output::print_empty_notice(
                 self.command.connection.output,
-                "there is nothing to read: --follow waits for what comes",
+                "no records to read; use --follow to wait for new records",
             );
         }
         if let Source::Member(member) = self.source
@@ -191,7 +190,7 @@ impl<'a> ConsumeProgress<'a> {
                     }
                     self.write()?;
                     let (topics, seconds) = (self.command.topic.join(", "), self.command.connection.timeout().as_secs());
-                    return Err(Failure::msg(format!("{topics} was not read to its end: nothing came for {seconds} s")));
+                    return Err(Failure::msg(format!("timed out before the end of {topics}: no records received for {seconds} s")));
                 }
             };
             let (before, was_joining) = (self.progress.records, self.is_joining);

@@ -27,8 +27,8 @@ pub(super) async fn run(client: &Client, command: &ConsumeArgs, group: &str, pri
     let read = read(&mut member, command, printer, &mut progress).await;
     progress.end();
     if read.is_ok() && progress.records == 0 && !command.follow {
-        let reason = "there is nothing to read: a new group begins at the end, unless its config share.auto.offset.reset is \
-                   earliest; --follow waits for what comes";
+        let reason = "no records to read: a new group starts at the end unless its share.auto.offset.reset is \
+            earliest; use --follow to wait for new records";
         output::print_empty_notice(command.connection.output, reason);
     }
     let left = member.leave().await;

@@ -113,7 +113,7 @@ async fn count(client: &Client, topic: &str, start: i64) -> Result<u64, Failure>
         }
         counts += 1;
         if sum != 0 {
-            return Err(Failure::msg(format!("after {records} committed changes {sum} of the money is not there")));
+            return Err(Failure::msg(format!("the account total is off by {sum} after {records} committed updates")));
         }
     }
     Ok(counts)

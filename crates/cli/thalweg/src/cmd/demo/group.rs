@@ -25,7 +25,7 @@ pub(super) struct Report {
     pub(super) name: String,
     /// Records that the group has not read.
     pub(super) lag: i64,
-    /// Number of partitions that moved to the second consumer. The first consumer retained `retained_partitions`.
+    /// Number of partitions that moved to the second consumer.
     pub(super) moved_partitions: usize,
     pub(super) retained_partitions: usize,
     /// Time from the second consumer's first heartbeat until both had their assignments.

@@ -184,7 +184,7 @@ impl Member {
         }
         let log = std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
         let last = log.lines().last().unwrap_or("no log output");
-        Err(Failure::msg(format!("node {} does not serve: {last}", self.id)))
+        Err(Failure::msg(format!("node {} failed to start: {last}", self.id)))
     }
 }
 

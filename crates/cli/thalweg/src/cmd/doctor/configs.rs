@@ -43,19 +43,19 @@ fn check_topic(topic: &str, configs: &Values, replicas: usize) -> Vec<Finding> {
     let in_sync = number("min.insync.replicas").unwrap_or(1);
     if in_sync > replicas {
         let reason = format!(
-            "min.insync.replicas is {in_sync}, and it has {replicas} replicas: producers with acks=all are refused"
+            "min.insync.replicas is {in_sync}, but the replication factor is {replicas}: produce requests with acks=all are rejected"
         );
         findings.push(Finding::error(&subject, reason, set(&format!("min.insync.replicas={replicas}"))));
     } else if in_sync == replicas && replicas > 1 {
         let reason = format!(
-            "min.insync.replicas is {in_sync}, as many as it has replicas: one stopped broker stops producers with acks=all"
+            "min.insync.replicas is {in_sync}, equal to the replication factor: losing one broker blocks producers with acks=all"
         );
         findings.push(Finding::warning(&subject, reason, set(&format!("min.insync.replicas={}", replicas - 1))));
     }
     let deletes = configs.get("cleanup.policy").is_none_or(|(policy, _)| policy.contains("delete"));
     let (retention_ms, segment_ms) = (number("retention.ms").unwrap_or(-1), number("segment.ms").unwrap_or(0));
     if !deletes && is_set("retention.ms") && retention_ms >= 0 {
-        let reason = "retention.ms is set but has no effect: cleanup.policy does not say `delete`";
+        let reason = "retention.ms is set but has no effect: cleanup.policy does not include `delete`";
         findings.push(Finding::warning(&subject, reason, set("cleanup.policy=compact,delete")));
     }
     if deletes && (0..segment_ms).contains(&retention_ms) {
@@ -78,7 +78,7 @@ fn check_topic(topic: &str, configs: &Values, replicas: usize) -> Vec<Finding> {
     }
     let unclean = configs.get("unclean.leader.election.enable").is_some_and(|(value, _)| value == "true");
     if unclean && in_sync > 1 {
-        let reason = "min.insync.replicas asks for safety, and unclean.leader.election.enable lets a replica lead that lacks confirmed records";
+        let reason = "min.insync.replicas is above 1, but unclean.leader.election.enable can elect a leader that lacks acknowledged records";
         findings.push(Finding::warning(&subject, reason, set("unclean.leader.election.enable=false")));
     }
     findings

@@ -20,7 +20,7 @@ pub(super) fn check(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
     let resolved = network::resolve_placeholders(&load_properties(path)?).map_err(|error| vec![error.to_string()]);
     match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
         Err(errors) => {
-            let fix = "a node does not start with it: mend the line";
+            let fix = "fix this setting; the node will not start with it";
             findings.extend(errors.into_iter().map(|error| Finding::error(&subject, error, fix)));
         }
         Ok(startup) => {
@@ -40,7 +40,7 @@ fn check_open_file_limit(limit: u64) -> Option<Finding> {
     (limit < MIN_OPEN_FILES).then(|| {
         Finding::warning(
             "open files",
-            format!("a node that is started here may have {limit} of them, connections included"),
+            format!("a node started here is limited to {limit} open files, including connections"),
             "raise the hard limit: `ulimit -Hn 100000` as root, or LimitNOFILE=100000 in the systemd unit",
         )
     })
@@ -56,11 +56,11 @@ fn log_dir(dir: &Path) -> Option<Finding> {
         }
     };
     if !metadata.is_dir() {
-        return Some(Finding::error(subject, "it is no folder", "specify another one in log.dirs"));
+        return Some(Finding::error(subject, "not a directory", "specify a directory in log.dirs"));
     }
     if rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_err() {
         let fix = "change its owner to the user that runs the node, for example with chown";
-        return Some(Finding::error(subject, "this user cannot write to it", fix));
+        return Some(Finding::error(subject, "not writable by the current user", fix));
     }
     let volume = rustix::fs::statvfs(dir).ok()?;
     let (free, total) = (volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize);
@@ -83,8 +83,8 @@ mod tests {
         let directory = TempDir::new("doctor");
         let file = directory.join("server.properties");
         let about_dir = |text: &str| {
-            std::fs::write(&file, text).expect("it is written");
-            let found = check(Some(&file)).expect("it is read");
+            std::fs::write(&file, text).expect("the file should be written");
+            let found = check(Some(&file)).expect("the check should run");
             found
                 .into_iter()
                 .map(|finding| format!("{} {}", finding.subject, finding.cause))
@@ -95,7 +95,7 @@ mod tests {
                      controller.listener.names=CTL\ncontroller.quorum.bootstrap.servers=127.0.0.1:2\n";
         let dirs = |dir: &str| format!("{valid}log.dirs={}/{dir}\n", directory.display());
         assert!(about_dir(&dirs("absent")).contains("absent No such file"));
-        assert!(about_dir(&dirs("server.properties")).contains("no folder"));
+        assert!(about_dir(&dirs("server.properties")).contains("not a directory"));
         assert!(about_dir("node.id=x\n").contains("node.id"));
     }
 }

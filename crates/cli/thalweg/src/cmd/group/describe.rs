@@ -172,7 +172,7 @@ fn print(group: &GroupDescription, rows: &[Row]) -> Result<(), Failure> {
         output::table(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"], &members)?;
     }
     if rows.is_empty() {
-        return output::print_line("\nno offsets are committed");
+        return output::print_line("\nno committed offsets");
     }
     output::print_line("")?;
     let cells: Vec<Vec<String>> = rows.iter().map(offset_row).collect();
@@ -223,24 +223,24 @@ fn offset_row(row: &Row) -> Vec<String> {
 fn row_note(row: &Row) -> Option<String> {
     let ((topic, partition), lag) = (&row.topic_partition, &row.lag);
     if lag.next == NextRecord::Unreachable {
-        return Some(format!("{topic}-{partition}: has no leader, so the lag of the group is unknown"));
+        return Some(format!("{topic}-{partition}: has no leader, so the group's lag is unknown"));
     }
     if row.open_txn_offsets > 0 {
         let behind = row.open_txn_offsets;
-        return Some(format!("{topic}-{partition}: {behind} more are behind the start of an open transaction"));
+        return Some(format!("{topic}-{partition}: {behind} more offsets are blocked by an open transaction"));
     }
     let Some(committed) = lag.committed else {
         let nothing = format!("{topic}-{partition}: nothing is committed, so all records in the log count as lag");
         return row.records.filter(|records| *records > 0).map(|_| nothing);
     };
     if lag.log_end < 0 {
-        return Some(format!("{topic}-{partition}: does not exist any more"));
+        return Some(format!("{topic}-{partition}: no longer exists"));
     }
     if let NextRecord::Deleted { log_start_offset } = lag.next {
         let deleted = log_start_offset - committed;
         return Some(format!(
-            "{topic}-{partition}: the next {deleted} records were deleted unread, so how old they were is not known; the log \
-             begins at {log_start_offset}"
+            "{topic}-{partition}: the next {deleted} records were deleted before being read, so the time lag is \
+             unknown; the log start offset is {log_start_offset}"
         ));
     }
     (committed > lag.log_end).then(|| {
@@ -313,7 +313,7 @@ mod tests {
         assert!(row_note(&deleted).is_some_and(|note| note.contains("next 2 records were deleted")));
         let gone = row(Some(4), (-1, -1), NextRecord::CaughtUp);
         assert_eq!(offset_row(&gone)[2..6], ["4", "-", "-", "-"]);
-        assert!(row_note(&gone).is_some_and(|note| note.contains("does not exist")));
+        assert!(row_note(&gone).is_some_and(|note| note.contains("no longer exists")));
         let offline = row(Some(4), (-1, -1), NextRecord::Unreachable);
         assert_eq!(offset_row(&offline)[2..6], ["4", "-", "-", "-"]);
         assert!(row_note(&offline).is_some_and(|note| note.contains("has no leader")));
@@ -333,11 +333,11 @@ mod tests {
             {"topic": "t", "partition": 3, "records": 0, "is_upper_bound": false, "seconds": 0.0, "in_transactions": 2},
             {"topic": "t", "partition": 4, "records": 7, "is_upper_bound": true, "seconds": 1.5, "in_transactions": 0},
         ]});
-        assert_eq!(offset_row(&rows[0])[4], "1", "by offsets");
+        assert_eq!(offset_row(&rows[0])[4], "1", "without a report, lag should be the offset difference");
         count(&mut rows, &report);
         assert_eq!(offset_row(&rows[0])[2..6], ["8", "9", "0", "0.000"]);
         assert!(
-            row_note(&rows[0]).is_some_and(|note| note.contains("2 more are behind the start of an open transaction"))
+            row_note(&rows[0]).is_some_and(|note| note.contains("2 more offsets are blocked by an open transaction"))
         );
         assert_eq!(offset_row(&rows[1])[2..6], ["-", "9", "<=7", "1.500"]);
         assert!(row_note(&rows[1]).is_some_and(|note| note.contains("nothing is committed")));

@@ -69,8 +69,8 @@ pub(super) async fn run(admin: &Admin, args: &Lag, format: Format) -> Result<(),
     let group = group.map_err(|error| explain_group_error(&args.group, error))?;
     let Some(mut report) = report(&group)? else {
         return Err(Failure::msg(format_args!(
-            "broker {}, the coordinator, keeps no history of lag: Apache Kafka has none. `thalweg group describe {}` \
-             shows the lag as it is now",
+            "the group coordinator (broker {}) keeps no lag history; Apache Kafka does not support it. Use `thalweg \
+             group describe {}` for the current lag",
             group.coordinator, args.group
         )));
     };
@@ -89,7 +89,7 @@ pub(super) async fn run(admin: &Admin, args: &Lag, format: Format) -> Result<(),
     }
     let rows = history_rows(&report, args.since);
     if rows.is_empty() {
-        return output::print_line("\nno history yet: the coordinator looks once a minute");
+        return output::print_line("\nno history yet: the coordinator samples lag once a minute");
     }
     output::print_line("")?;
     output::table(&["SINCE", "RECORDS", "SECONDS", ""], &rows)
@@ -108,19 +108,22 @@ fn summary_lines(group: &str, report: &Value) -> Vec<String> {
     let format_lag = |value: &Value| {
         let records = value["records"].as_u64().unwrap_or(0);
         let waits = value["seconds"].as_f64().filter(|_| records > 0);
-        let waits = waits.map(|seconds| format!(", the oldest waits for {seconds:.1} s")).unwrap_or_default();
-        format!("{} records to read{waits}", output::format_thousands(records))
+        let waits = waits.map(|seconds| format!(", time lag {seconds:.1} s")).unwrap_or_default();
+        format!("{} records behind{waits}", output::format_thousands(records))
     };
     let at_most = if report["is_upper_bound"] == true { "at most " } else { "" };
     let trend = report["trend"]["text"].as_str().unwrap_or_default();
     let mut lines = vec![format!("group {}: {at_most}{}; {trend}", output::sanitize(group), format_lag(report))];
     let held = &report["most_lagging"];
     if let Some(topic) = held["topic"].as_str() {
-        let by =
-            held["member"].as_str().map_or("which no member has".to_owned(), |member| format!("which {member} has"));
+        let by = held["member"].as_str().map_or("unassigned".to_owned(), |member| format!("consumer {member}"));
         lines.push(
-            output::sanitize(&format!("furthest behind is {topic}-{}, {by}: {}", held["partition"], format_lag(held)))
-                .into_owned(),
+            output::sanitize(&format!(
+                "most lag in partition {topic}-{} ({by}): {}",
+                held["partition"],
+                format_lag(held)
+            ))
+            .into_owned(),
         );
     }
     lines
@@ -199,7 +202,7 @@ mod tests {
     fn report() -> Value {
         json!({
             "records": 1_500, "is_upper_bound": false, "seconds": 12.5,
-            "trend": {"text": "caught up in about 12 minutes"},
+            "trend": {"text": "will catch up in about 12 minutes"},
             "most_lagging": {"topic": "rides", "partition": 1, "member": "m-1", "records": 1_400, "seconds": 12.5},
             "partitions": [
                 {"topic": "rides", "partition": 0, "records": 100, "seconds": 2.0, "lost": 30, "in_transactions": 0},
@@ -219,8 +222,8 @@ mod tests {
         assert_eq!(
             actual,
             [
-                "group billing: 1,500 records to read, the oldest waits for 12.5 s; caught up in about 12 minutes",
-                "furthest behind is rides-1, which m-1 has: 1,400 records to read, the oldest waits for 12.5 s",
+                "group billing: 1,500 records behind, time lag 12.5 s; will catch up in about 12 minutes",
+                "most lag in partition rides-1 (consumer m-1): 1,400 records behind, time lag 12.5 s",
             ]
         );
         assert_eq!(topic_rows(&report()), [["rides", "1,500", "12.5", "30", "-"]]);
@@ -237,7 +240,11 @@ mod tests {
         let minutes =
             [["1970-01-01T00:00Z", "5", "1.0"], ["1970-01-01T00:01Z", "7", "2.0"], ["1970-01-01T00:02Z", "20", "4.0"]];
         assert_eq!(rows(24 * 60_000), minutes);
-        assert_eq!(rows(86_400_000), [["1970-01-01T00:00Z", "20", "4.0"]], "the highest of the hour");
+        assert_eq!(
+            rows(86_400_000),
+            [["1970-01-01T00:00Z", "20", "4.0"]],
+            "a row should show the peak lag of its hour"
+        );
         assert_eq!(history_rows(&report(), 24 * 60_000)[0][3].len(), 10, "a quarter of the longest bar");
         assert!(history_rows(&json!({}), 1).is_empty());
     }

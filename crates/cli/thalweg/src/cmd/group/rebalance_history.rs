@@ -29,7 +29,9 @@ fn history_lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
     Ok(match value.as_array().map(Vec::as_slice) {
         None => vec![
             String::new(),
-            format!("broker {coordinator}, the coordinator, keeps no journal of rebalances: Apache Kafka has none"),
+            format!(
+                "the group coordinator (broker {coordinator}) keeps no rebalance history; Apache Kafka does not support it"
+            ),
         ],
         Some([]) => {
             vec![String::new(), format!("no rebalance since broker {coordinator} became the group's coordinator")]
@@ -45,7 +47,7 @@ fn rebalance_lines(rebalance: &Value) -> Vec<String> {
     lines.push(match rebalance["took_ms"].as_u64() {
         Some(_) if rebalance["is_rebalance"] == false => {
             format!(
-                "{started}  no rebalance, generation {} with {} members goes on",
+                "{started}  no rebalance, generation {} continues with {} members",
                 number("generation"),
                 number("members")
             )
@@ -55,7 +57,7 @@ fn rebalance_lines(rebalance: &Value) -> Vec<String> {
             number("generation"),
             number("members")
         ),
-        None => format!("{started}  rebalance that has not ended"),
+        None => format!("{started}  rebalance in progress"),
     });
     for event in rebalance["events"].as_array().into_iter().flatten() {
         let at = format_millis(event["at_ms"].as_i64().unwrap_or(0));
@@ -121,12 +123,12 @@ mod tests {
             "moves_dropped":0},
             {"started_ms":0,"ended_ms":0,"took_ms":0,"is_rebalance":false,"generation":3,"members":2,"events":[],"events_dropped":0,
             "moves":[],"moves_dropped":0}]"#;
-        let actual = history_lines(&group(Some(json))).expect("is read");
+        let actual = history_lines(&group(Some(json))).expect("the history should parse");
         let expected = [
             "",
-            "1970-01-01T00:00:00.000Z  no rebalance, generation 3 with 2 members goes on",
+            "1970-01-01T00:00:00.000Z  no rebalance, generation 3 continues with 2 members",
             "",
-            "1970-01-01T00:00:00.000Z  rebalance that has not ended",
+            "1970-01-01T00:00:00.000Z  rebalance in progress",
             "",
             "1970-01-01T00:00:00.000Z  rebalance to generation 3 with 2 members, took 20 ms",
             "  00:00:00.005Z  b joins",
@@ -142,15 +144,21 @@ mod tests {
         let json = r#"[{"started_ms":0,"ended_ms":0,"took_ms":0,"generation":1,"members":1,"events":[{"at_ms":0,
             "description":"b joins; its reason: \u001b[2J\n00:00:00.000Z  forged \u202eback"}],"events_dropped":0,
             "moves":[{"topic":"t","partition":0,"from":null,"to":"b\r"}],"moves_dropped":0}]"#;
-        let actual = history_lines(&group(Some(json))).expect("is read");
+        let actual = history_lines(&group(Some(json))).expect("the history should parse");
         let expected = r"  00:00:00.000Z  b joins; its reason: \u{1b}[2J\n00:00:00.000Z  forged \u{202e}back";
         assert_eq!(actual[2..], [expected, r"  t 0: nobody -> b\r"]);
     }
 
     #[test]
     fn missing_history_is_reported_and_malformed_history_fails() {
-        assert!(history_lines(&group(None)).expect("is said")[1].contains("keeps no journal"));
-        assert!(history_lines(&group(Some("[]"))).expect("is said")[1].contains("no rebalance"));
+        assert!(
+            history_lines(&group(None)).expect("a missing history should not be an error")[1]
+                .contains("keeps no rebalance history")
+        );
+        assert!(
+            history_lines(&group(Some("[]"))).expect("a missing history should not be an error")[1]
+                .contains("no rebalance since")
+        );
         assert!(history_lines(&group(Some("{"))).is_err());
     }
 }

@@ -98,7 +98,7 @@ pub(super) fn topic(text: &str) -> Result<Topic, String> {
 }
 
 fn time(text: &str) -> Result<i64, String> {
-    parse_millis(text).ok_or_else(|| "not a time such as 2026-11-24T10:00Z or @1795514400000".to_owned())
+    parse_millis(text).ok_or_else(|| "expected a time such as 2026-11-24T10:00Z or @1795514400000".to_owned())
 }
 
 fn duration(text: &str) -> Result<i64, String> {
@@ -253,7 +253,10 @@ fn print(moved: &[PartitionOffsetReset], executed: bool, format: Format) -> Resu
     for one in moved {
         if let Some(requested) = one.clamped_from {
             let (topic, partition) = &one.topic_partition;
-            eprintln!("thalweg: {topic}-{partition} has no offset {requested}; {} is the nearest", one.new_offset);
+            eprintln!(
+                "thalweg: offset {requested} is out of range for {topic}-{partition}; using the nearest offset, {}",
+                one.new_offset
+            );
         }
     }
     if !executed {

@@ -76,13 +76,13 @@ fn check_topic(topic: &Topic, brokers: &[i32]) -> Option<PreflightFailure> {
         let fix = format!("`thalweg cluster move {name} --to {} --execute`", to.join(","));
         return Some(PreflightFailure::new(
             subject,
-            "it has one replica and will be offline while that node is replaced",
+            "has only one replica and will be offline while that node is replaced",
             fix,
         ));
     }
     if min_insync_replicas >= replicas {
         let reason = format!(
-            "min.insync.replicas is {min_insync_replicas} and it has {replicas} replicas: producers wait while a node is replaced"
+            "min.insync.replicas is {min_insync_replicas} and the replication factor is {replicas}: producers block while a node is replaced"
         );
         let fewer = replicas.saturating_sub(1).max(1);
         return Some(PreflightFailure::new(
@@ -96,7 +96,8 @@ fn check_topic(topic: &Topic, brokers: &[i32]) -> Option<PreflightFailure> {
 
 fn check_quorum(inventory: &ClusterInventory) -> Option<PreflightFailure> {
     let voters = inventory.members.iter().filter(|member| member.is_voter).count();
-    let reason = format!("only {voters} in the quorum: replacing one loses the majority and blocks metadata changes");
+    let reason =
+        format!("the quorum has only {voters} voters: replacing one loses the majority and blocks metadata changes");
     let fix = "add a controller (`thalweg cluster add-controller`), or accept that with --allow-downtime";
     (voters < 3).then(|| PreflightFailure::new("controllers", reason, fix))
 }
@@ -152,7 +153,7 @@ mod tests {
                 .for_each(|one| one.implementation = Some(NodeImplementation::Thalweg));
         }
         assert_eq!(order, [2, 3, 1]);
-        assert_eq!(inventory.next(NodeImplementation::Kafka).map(|next| next.id), Some(2), "and the way back");
+        assert_eq!(inventory.next(NodeImplementation::Kafka).map(|next| next.id), Some(2), "next node for a rollback");
     }
 
     #[test]
@@ -187,6 +188,6 @@ mod tests {
         assert_eq!(fix(5), "`thalweg config set --topic strict min.insync.replicas=2`");
         let PreflightFailure { reason, .. } = &found[3];
         assert!(reason.contains("com.example.Own") || reason.contains("authorizer.class.name"), "{reason}");
-        assert_eq!(find(&inventory, NodeImplementation::Thalweg, true).len(), 4, "pauses were accepted");
+        assert_eq!(find(&inventory, NodeImplementation::Thalweg, true).len(), 4, "downtime was accepted");
     }
 }

@@ -23,10 +23,10 @@ impl Read {
 
 /// Parses one line. Unknown fields are rejected, because a misspelled name would silently drop data.
 pub(super) fn read(line: &[u8]) -> Result<Read, String> {
-    let value: Value = serde_json::from_slice(line).map_err(|error| format!("it is no JSON: {error}"))?;
-    let Value::Object(fields) = value else { return Err("it is no JSON object".to_owned()) };
+    let value: Value = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
+    let Value::Object(fields) = value else { return Err("not a JSON object".to_owned()) };
     if !fields.contains_key("value") {
-        return Err("it has no `value`: null is that of a deletion".to_owned());
+        return Err("missing `value` field; use null for a tombstone".to_owned());
     }
     let mut read = Read::default();
     for (name, value) in &fields {
@@ -40,7 +40,7 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
             "headers" => read.headers = headers(value)?,
             _ => {
                 let known = "topic, partition, offset, timestamp, key, value, headers";
-                return Err(format!("a record has no `{}` field; valid fields are {known}", name.escape_debug()));
+                return Err(format!("unknown field `{}`; valid fields are {known}", name.escape_debug()));
             }
         }
     }
@@ -49,7 +49,7 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
 
 fn parse_number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, String> {
     let number = value.as_i64().and_then(|number| T::try_from(number).ok());
-    number.ok_or_else(|| format!("`{name}` is {value}, and has to be a whole number"))
+    number.ok_or_else(|| format!("`{name}` must be an integer, got {value}"))
 }
 
 /// Parses a string, `{"hex": ".."}` for arbitrary bytes, or null.
@@ -67,12 +67,12 @@ fn bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
         _ => None,
     };
     read.map(Some).ok_or_else(|| {
-        format!("`{name}` is {value}, and has to be a text (JSON in it, too), null, or bytes as {{\"hex\": \"00ff\"}}")
+        format!("`{name}` must be a string (quote nested JSON), null, or bytes as {{\"hex\": \"00ff\"}}, got {value}")
     })
 }
 
 fn headers(value: &Value) -> Result<Headers, String> {
-    let invalid = || format!("`headers` is {value}, and has to be a list of {{\"key\": .., \"value\": ..}}");
+    let invalid = || format!("`headers` must be a list of {{\"key\": .., \"value\": ..}}, got {value}");
     let header = |header: &Value| {
         let fields = header.as_object().filter(|fields| fields.len() == 2).ok_or_else(invalid)?;
         let key = fields.get("key").and_then(Value::as_str).ok_or_else(invalid)?;
@@ -89,7 +89,7 @@ mod tests {
     fn parses_hex_bytes_nulls_and_repeated_headers() {
         let line = br#"{"topic":"t","partition":3,"offset":7,"timestamp":17,"key":null,"value":{"hex":"00fF"},
             "headers":[{"key":"h","value":"\u00e9"},{"key":"h","value":null}]}"#;
-        let record = read(line).expect("is read");
+        let record = read(line).expect("the line should parse");
         assert_eq!((record.partition, record.timestamp_ms), (Some(3), Some(17)));
         assert_eq!((&record.key, record.value.as_deref()), (&None, Some(&[0, 255][..])));
         let headers: Vec<_> = record.headers().map(|header| (header.key, header.value)).collect();
@@ -99,16 +99,16 @@ mod tests {
     #[test]
     fn invalid_records_are_rejected_with_a_reason() {
         for (line, reason) in [
-            ("x", "no JSON"),
-            ("[]", "no JSON object"),
-            (r#"{"key":"a"}"#, "no `value`"),
+            ("x", "invalid JSON"),
+            ("[]", "not a JSON object"),
+            (r#"{"key":"a"}"#, "missing `value`"),
             (r#"{"value":"a","headres":[]}"#, "headres"),
-            (r#"{"value":{"a":1}}"#, "a text (JSON in it, too)"),
+            (r#"{"value":{"a":1}}"#, "a string (quote nested JSON)"),
             (r#"{"value":{"hex":"0"}}"#, "hex"),
             (r#"{"value":{"hex":"+1"}}"#, "hex"),
-            (r#"{"value":"a","timestamp":"now"}"#, "whole number"),
+            (r#"{"value":"a","timestamp":"now"}"#, "must be an integer"),
             (r#"{"value":"a","headers":{"a":"b"}}"#, "a list of"),
-            (r#"{"value":"a","partition":3000000000}"#, "whole number"),
+            (r#"{"value":"a","partition":3000000000}"#, "must be an integer"),
         ] {
             let error = read(line.as_bytes()).expect_err(line);
             assert!(error.contains(reason), "{line}: {error}");

@@ -85,7 +85,7 @@ mod tests {
         let check = |codec, level| check_level(Compression { codec, level: Some(level) }).is_ok();
         assert!(check(Codec::Gzip, 9) && check(Codec::Lz4, 17) && check(Codec::Zstd, -5) && check(Codec::Zstd, 22));
         assert!(!check(Codec::Gzip, 77) && !check(Codec::Lz4, 0) && !check(Codec::Zstd, 23));
-        assert!(!check(Codec::None, 1) && !check(Codec::Snappy, 1), "there is no level to have");
+        assert!(!check(Codec::None, 1) && !check(Codec::Snappy, 1), "these codecs do not support levels");
         assert!(check_level(Compression { codec: Codec::Snappy, level: None }).is_ok());
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn run(
     let old = match old {
         Some(old) => old,
         None => {
-            let none = || Failure::msg(format!("{subject} has one version: there is nothing to compare it with"));
+            let none = || Failure::msg(format!("{subject} has no earlier version to compare with"));
             VersionSelector::Number(before().ok_or_else(none)?)
         }
     };

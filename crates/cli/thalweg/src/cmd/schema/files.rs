@@ -60,7 +60,10 @@ pub(super) fn read_schema(
         _ => None,
     };
     let kind = kind.or(by_name).ok_or_else(|| {
-        Failure::msg(format!("the name {} does not tell its format: add --type avro, json or protobuf", file.display()))
+        Failure::msg(format!(
+            "cannot infer the schema format from the file name {}: add --type avro, json or protobuf",
+            file.display()
+        ))
     })?;
     Ok(NewSchema { text: read(file)?, kind: Some(kind.name().to_owned()), references, ..NewSchema::default() })
 }

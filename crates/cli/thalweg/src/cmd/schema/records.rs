@@ -60,7 +60,7 @@ impl Decoder {
             let read = self.read(bytes?, local_schema.as_ref(), header(name));
             read.unwrap_or_else(|reason| {
                 eprintln!(
-                    "thalweg: the {label} at offset {} of {}-{} stays as it is: {reason}",
+                    "thalweg: failed to decode the {label} at offset {} of {}-{}; printing it unchanged: {reason}",
                     record.offset, tp.0, tp.1
                 );
                 None

@@ -26,7 +26,7 @@ pub(super) struct CertificateAuthority {
 }
 
 fn failed(error: rcgen::Error) -> Failure {
-    Failure::msg(format!("a certificate cannot be made: {error}"))
+    Failure::msg(format!("failed to create a certificate: {error}"))
 }
 
 impl CertificateAuthority {

@@ -43,14 +43,12 @@ pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &s
     };
     let nodes: String = (1..=hosts.len()).map(|id| format!(";User:node-{id}")).collect();
     format!(
-        "# Node {id} of a cluster whose nodes and clients show each other certificates.\n\
-         process.roles=broker,controller\nnode.id={id}\nlog.dirs=thalweg-data\n{quorum}\
-         advertised.listeners=SSL://{}\nsecurity.inter.broker.protocol=SSL\n\n\
-         # A client without a certificate is not let in. The name in its certificate is the user's.\n\
-         ssl.client.auth=required\nssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/\n{stores}\n\
-         # A user may do what an ACL allows him. These may do everything.\n\
-         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-         super.users=User:{admin}{nodes}\n",
+        "# Node {id} of a cluster that uses mutual TLS between nodes and \
+         clients.\nprocess.roles=broker,controller\nnode.id={id}\nlog.dirs=thalweg-data\n{quorum}advertised.listeners=SSL://{}\nsecurity.inter.broker.protocol=SSL\n\n# \
+         Clients must present a certificate. Its common name (CN) is the user \
+         name.\nssl.client.auth=required\nssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/\n{stores}\n# Users can \
+         do only what their ACLs allow. Super users can do \
+         everything.\nauthorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:{admin}{nodes}\n",
         address(local, PORT)
     )
 }
@@ -82,5 +80,5 @@ pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), Failure> {
 fn write_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-    written.map_err(|error| Failure::msg(format!("{} cannot be written: {error}", path.display())))
+    written.map_err(|error| Failure::msg(format!("cannot write {}: {error}", path.display())))
 }

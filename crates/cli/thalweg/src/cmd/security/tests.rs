@@ -19,10 +19,12 @@ fn error_message(result: Result<(), Failure>) -> String {
 fn every_node_gets_a_valid_config() {
     for hosts in [&["localhost"][..], &["one.example", "10.0.0.2", "::1"]] {
         let scratch = TempDir::new(&format!("security-{}", hosts.len()));
-        run_init(&init(&scratch, hosts)).expect("the folder is empty");
+        run_init(&init(&scratch, hosts)).expect("init should succeed in an empty directory");
         for id in 1..=hosts.len() {
-            let text = std::fs::read_to_string(scratch.join(format!("node-{id}.properties"))).expect("it was written");
-            let startup = NodeConfig::from_properties(&Properties::parse(&text)).expect("it is a configuration");
+            let text = std::fs::read_to_string(scratch.join(format!("node-{id}.properties")))
+                .expect("the config file should exist");
+            let startup =
+                NodeConfig::from_properties(&Properties::parse(&text)).expect("the configuration should be valid");
             assert_eq!((startup.config.node_id, startup.warnings), (id as i32, Vec::new()));
         }
     }
@@ -32,25 +34,27 @@ fn every_node_gets_a_valid_config() {
 #[test]
 fn s45_keys_are_readable_only_by_owner() {
     let scratch = TempDir::new("security-modes");
-    run_init(&init(&scratch, &["localhost"])).expect("the folder is empty");
-    run(&Security::User { name: "alice".to_owned(), dir: scratch.to_path_buf() }).expect("there is an authority");
+    run_init(&init(&scratch, &["localhost"])).expect("init should succeed in an empty directory");
+    run(&Security::User { name: "alice".to_owned(), dir: scratch.to_path_buf() }).expect("the user should be created");
     for (file, expected) in
         [("ca-key.pem", 0o600), ("node-1.pem", 0o600), ("admin.pem", 0o600), ("alice.pem", 0o600), ("ca.pem", 0o644)]
     {
-        let mode = std::fs::metadata(scratch.join(file)).expect("it was written").permissions().mode();
+        let mode = std::fs::metadata(scratch.join(file)).expect("the config file should exist").permissions().mode();
         assert_eq!(mode & 0o777, expected & mode, "{file} is {mode:o}");
     }
-    let properties = std::fs::read_to_string(scratch.join("alice.properties")).expect("it was written");
+    let properties = std::fs::read_to_string(scratch.join("alice.properties")).expect("the config file should exist");
     assert!(properties.starts_with("bootstrap.servers=localhost:9092\n"), "{properties}");
 }
 
 #[test]
 fn existing_files_are_not_overwritten() {
     let scratch = TempDir::new("security-twice");
-    run_init(&init(&scratch, &["localhost"])).expect("the folder is empty");
-    assert!(error_message(run_init(&init(&scratch, &["localhost"]))).contains("has a certificate authority already"));
+    run_init(&init(&scratch, &["localhost"])).expect("init should succeed in an empty directory");
+    assert!(
+        error_message(run_init(&init(&scratch, &["localhost"]))).contains("already contains a certificate authority")
+    );
     let again = Security::User { name: "admin".to_owned(), dir: scratch.to_path_buf() };
-    assert!(error_message(run(&again)).contains("cannot be written"));
+    assert!(error_message(run(&again)).contains("cannot write"));
 }
 
 #[test]

@@ -160,7 +160,7 @@ impl Process {
     fn bind(&self, config: &NodeConfig, access: &ClusterAccess) -> Result<Vec<(Port, Listener)>, Failure> {
         if access.anonymous == AnonymousAccess::Rejected && access.logins.is_none() {
             return Err(Failure::msg(
-                "users of the HTTP services log in with a password, and no listener accepts one: add a SASL_SSL \
+                "the HTTP services require password login, but no listener accepts passwords: add a SASL_SSL \
                  listener with sasl.enabled.mechanisms=SCRAM-SHA-512",
             ));
         }

@@ -29,7 +29,7 @@ pub(super) fn run(
         }
         let kind = file_kind(file).ok_or_else(|| {
             Failure::msg(format!(
-                "{} is not a file of a log dir: its name has no ending that Kafka uses",
+                "unknown file type for {}: the extension is not one that Kafka uses in log directories",
                 file.display()
             ))
         })?;
@@ -88,7 +88,10 @@ fn parse_line_fields(at: usize, line: &str) -> Option<Value> {
 fn check_no_partial_entry(path: &Path, bytes: &[u8], entry_bytes: usize) -> Result<(), Failure> {
     match bytes.len() % entry_bytes {
         0 => Ok(()),
-        left => Err(Failure::msg(format!("{} ends in no whole entry: {left} bytes of {entry_bytes}", path.display()))),
+        left => Err(Failure::msg(format!(
+            "{} ends with an incomplete entry: {left} of {entry_bytes} bytes",
+            path.display()
+        ))),
     }
 }
 
@@ -115,7 +118,7 @@ fn dump_batches(path: &Path, print_records: bool, records: &Records<'_>) -> Resu
     match broken.map_err(path_error(path))?? {
         None => Ok(()),
         Some(broken) => Err(Failure::msg(format!(
-            "{} ends in no whole batch at position {}: {}",
+            "{} ends with an incomplete batch at position {}: {}",
             path.display(),
             broken.position,
             broken.reason
@@ -347,7 +350,7 @@ mod tests {
         let check = |len: usize| check_no_partial_entry(Path::new("0.index"), &vec![0; len], OffsetEntry::BYTES);
         assert!(check(0).is_ok() && check(16).is_ok());
         assert!(
-            matches!(check(13), Err(Failure::Message(reason)) if reason.contains("0.index ends in no whole entry: 5 bytes of 8"))
+            matches!(check(13), Err(Failure::Message(reason)) if reason.contains("0.index ends with an incomplete entry: 5 of 8 bytes"))
         );
     }
 }

@@ -92,8 +92,7 @@ pub(crate) fn format_with_cluster_id(config: &NodeConfig, cluster_id: Uuid) -> R
         if MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)?.is_some() {
             formatted += 1;
         } else if !partition_log::is_empty_dir(&RealDisk::new(), dir).map_err(Failure::msg)? {
-            let message =
-                "is neither empty nor formatted: give another --data, or format it with `thalweg storage format`";
+            let message = "is neither empty nor formatted: specify another directory with --data, or format it with `thalweg storage format`";
             return Err(Failure::msg(format!("{} {message}", dir.display())));
         }
     }
@@ -197,7 +196,7 @@ fn unformatted_dirs(
         }
         if !args.ignore_formatted {
             let hint = "use --ignore-formatted to skip it and format the others";
-            return Err(Failure::msg(format!("{} is formatted already: {hint}", dir.display())));
+            return Err(Failure::msg(format!("{} is already formatted: {hint}", dir.display())));
         }
     }
     Ok(empty)
@@ -208,7 +207,7 @@ fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -
     let is_static = !config.quorum_voters.is_empty();
     if is_static && (args.standalone || args.initial_controllers.is_some()) {
         return Err(Failure::msg(
-            "controller.quorum.voters is set, so --standalone and --initial-controllers cannot be: for a dynamic quorum set controller.quorum.bootstrap.servers instead",
+            "--standalone and --initial-controllers cannot be used with controller.quorum.voters: for a dynamic quorum, set controller.quorum.bootstrap.servers instead",
         ));
     }
     if !is_static
@@ -218,7 +217,7 @@ fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -
         && !args.no_initial_controllers
     {
         return Err(Failure::msg(
-            "controller.quorum.voters is not set on this controller, so one of --standalone, --initial-controllers and --no-initial-controllers is needed",
+            "controller.quorum.voters is not set on this controller: specify --standalone, --initial-controllers or --no-initial-controllers",
         ));
     }
     if let Some(text) = &args.initial_controllers {
@@ -285,10 +284,10 @@ fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<Str
     }
     let release = match (&args.release_version, requested.get(METADATA_VERSION)) {
         (Some(name), _) => {
-            MetadataVersion::from_name(name).ok_or_else(|| Failure::msg(format!("there is no release {name}")))?
+            MetadataVersion::from_name(name).ok_or_else(|| Failure::msg(format!("unknown release {name}")))?
         }
         (None, Some(level)) => MetadataVersion::from_level(*level)
-            .ok_or_else(|| Failure::msg(format!("there is no level {level} of {METADATA_VERSION}")))?,
+            .ok_or_else(|| Failure::msg(format!("unknown {METADATA_VERSION} level {level}")))?,
         (None, None) => MetadataVersion::LATEST,
     };
     let dynamic = config.quorum_voters.is_empty();
@@ -301,7 +300,7 @@ fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<Str
                 .map(|feature| format!("{} {}-{}", feature.name, feature.min, feature.max))
                 .collect();
             return Err(Failure::msg(format!(
-                "{name}={level} is not supported; supported are {}",
+                "{name}={level} is not supported; supported levels: {}",
                 supported.join(", ")
             )));
         }
@@ -311,7 +310,7 @@ fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<Str
             } else {
                 "controller.quorum.voters makes the quorum static, which needs level 0"
             };
-            return Err(Failure::msg(format!("{name}={level} does not fit: {reason}")));
+            return Err(Failure::msg(format!("{name}={level} conflicts with the configuration: {reason}")));
         }
         levels.insert(name, level);
     }

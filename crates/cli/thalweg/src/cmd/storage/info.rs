@@ -38,7 +38,7 @@ pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: Format) -> 
         if path.is_dir() {
             dirs.push(inspect_log_dir(&path)?);
         } else {
-            problems.push(format!("{} is not a folder", path.display()));
+            problems.push(format!("{} is not a directory", path.display()));
         }
     }
     problems.extend(find_inconsistencies(&dirs));

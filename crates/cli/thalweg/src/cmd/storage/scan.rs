@@ -16,8 +16,8 @@ pub(super) struct ScanFailure {
     pub(super) reason: String,
 }
 
-/// Calls `visit` with each batch and its position. Returns `Some(internal_error)` if the file has trailing bytes that are not a
-/// complete batch.
+/// Calls `visit` with each batch and its position. Returns a `ScanFailure` if the file has trailing bytes that are not
+/// a complete batch.
 pub(super) fn batches<E>(
     path: &Path,
     mut visit: impl FnMut(u64, &BatchView<'_>) -> Result<(), E>,
@@ -40,7 +40,7 @@ pub(super) fn batches<E>(
             Err(error) => return Ok(Ok(Some(ScanFailure { position, reason: error.to_string() }))),
         };
         if header.size as u64 > left {
-            let reason = format!("a batch of {} bytes is longer than the {left} bytes that are left", header.size);
+            let reason = format!("incomplete batch: its size is {} bytes, but only {left} bytes remain", header.size);
             return Ok(Ok(Some(ScanFailure { position, reason })));
         }
         batch.resize(header.size, 0);

@@ -58,7 +58,7 @@ impl Field {
             if let Some(versions) = flag.strip_prefix('?') {
                 field.nullable_versions = Versions::parse(versions);
             } else if let Some((tag, versions)) = flag.strip_prefix('#').and_then(|tag| tag.split_once('@')) {
-                field.tag = Some((tag.parse().expect("a tag is a number"), Versions::parse(versions)));
+                field.tag = Some((tag.parse().expect("a tag should be a number"), Versions::parse(versions)));
             }
         }
         field

@@ -32,7 +32,7 @@ pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
         verify_segment(path, None, &mut found)?;
     }
     if found.segments == 0 {
-        let message = "has no segment to check: name a log dir, a partition's folder or a segment";
+        let message = "has no segments to verify: specify a log directory, a partition directory or a segment";
         return Err(Failure::msg(format!("{} {message}", path.display())));
     }
     match format {
@@ -53,7 +53,7 @@ pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
     }
     match found.errors.len() {
         0 => Ok(()),
-        count => Err(Failure::msg(format!("{} has {count} faults", path.display()))),
+        count => Err(Failure::msg(format!("{} has {count} errors", path.display()))),
     }
 }
 
@@ -146,7 +146,7 @@ fn verify_batch(batch: &BatchView<'_>, metadata: bool, scratch: &mut Vec<u8>) ->
     for record in batch.records(scratch, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
         if record.offset.0 <= previous || record.offset.0 > batch.header.last_offset().0 {
-            return Err(format!("record offset {} does not fit into its batch", record.offset));
+            return Err(format!("record offset {} is out of order or outside its batch", record.offset));
         }
         previous = record.offset.0;
         records += 1;

@@ -86,7 +86,7 @@ pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Res
     if topics.is_empty() {
         output::print_empty_notice(
             format,
-            "no deleted topics can be restored: only topics in tiered storage can, for a limited time",
+            "no deleted topics to restore: only topics in tiered storage can be restored, for a limited time",
         );
         return Ok(());
     }
@@ -129,7 +129,7 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: For
             output::json(&json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}))
         }
         Format::Text => {
-            output::print_line(format_args!("topic {name} is back with {partitions} partitions, {}", size(bytes)))
+            output::print_line(format_args!("restored topic {name} with {partitions} partitions, {}", size(bytes)))
         }
     }
 }
@@ -145,7 +145,7 @@ async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failu
         configs.into_iter().find(|config| config.name == RestoreOrigin::CONFIG).and_then(|config| config.value);
     if origin.is_none_or(|origin| origin.is_empty()) {
         return Err(Failure::msg(format!(
-            "there is a topic {name}: only a topic that is not there can be brought back, under its own name"
+            "topic {name} already exists: a deleted topic can only be restored under its original name, which must be unused"
         )));
     }
     Ok(true)
@@ -156,7 +156,7 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
     let is_match = |topic: &Deleted| topic.remote_segments.topic == name && id.is_none_or(|id| topic.id == id);
     let topic = deleted(admin).await?.into_iter().rfind(is_match).ok_or_else(|| {
         Failure::msg(format!(
-            "no deleted topic {name} can be brought back: `thalweg topic list --deleted` shows those that can"
+            "no restorable deleted topic named {name}; run `thalweg topic list --deleted` to see restorable topics"
         ))
     })?;
     let origin = RestoreOrigin { topic_id: topic.id, leader_epoch: topic.next_epoch() };

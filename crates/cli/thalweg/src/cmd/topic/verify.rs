@@ -66,7 +66,7 @@ fn print_comparison(
         );
     }
     output::print_line(match comparison {
-        ReplicaComparison::Identical => format!("{topic}-{partition}: broker {node} has what the leader has"),
+        ReplicaComparison::Identical => format!("{topic}-{partition}: broker {node} matches the leader"),
         ReplicaComparison::Behind(offset) => {
             format!("{topic}-{partition}: broker {node} matches the leader up to offset {offset}")
         }

@@ -246,5 +246,5 @@ fn classic_member(member: classic::DescribedGroupMember<'_>, is_consumer: bool) 
 
 /// Decodes the assignment written by the leader of a classic group.
 fn assignment(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
-    group_coordinator::consumer_protocol::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
+    protocol::consumer_protocol::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
 }

@@ -52,7 +52,7 @@ pub struct GroupLag {
     pub log_start: i64,
     /// The high watermark, or -1 if the partition no longer exists or has no leader.
     pub log_end: i64,
-    /// The next record to consume. Also [`NextRecord::None`] if there is no committed offset.
+    /// The next record to consume. [`NextRecord::CaughtUp`] is also used if there is no committed offset.
     pub next: NextRecord,
 }
 
@@ -109,7 +109,7 @@ impl Admin {
         let read = tokio::time::timeout(within, self.read_next(&mut lags)).await;
         read.unwrap_or_else(|_| {
             let context = "cannot fetch the group's next unread records".to_owned();
-            Err(Error::Deadline { context, millis: within.as_millis(), last_error: "no answer".to_owned() })
+            Err(Error::Deadline { context, millis: within.as_millis(), last_error: "no response".to_owned() })
         })?;
         for ((topic, partition), lag) in &mut lags {
             // Check whether the record was compacted away, or deleted after the offsets were listed.

@@ -38,7 +38,7 @@ async fn time_lag_uses_timestamp_of_next_record() {
             at(7, Some(1)),
         ]
         .into();
-        let lags = Admin::new(client).group_lag(&committed).await.expect("is told");
+        let lags = Admin::new(client).group_lag(&committed).await.expect("the lag should be returned");
         let entry = |tp: (&str, i32)| lags[&(tp.0.to_owned(), tp.1)];
         let third = entry((TOPIC, 0));
         assert_eq!(third.next, NextRecord::Available { offset: 3, timestamp_ms: 3000 });
@@ -46,7 +46,11 @@ async fn time_lag_uses_timestamp_of_next_record() {
         assert_eq!(entry((TOPIC, 1)).next, NextRecord::Deleted { log_start_offset: 2 });
         assert_eq!((entry((TOPIC, 2)).next, entry((TOPIC, 2)).records()), (NextRecord::CaughtUp, Some(0)));
         assert_eq!((entry((TOPIC, 3)).next, entry((TOPIC, 3)).records()), (NextRecord::CaughtUp, None));
-        assert_eq!(entry((TOPIC, 4)).records(), Some(0), "a commit after the end, of a topic that was made anew");
+        assert_eq!(
+            entry((TOPIC, 4)).records(),
+            Some(0),
+            "a commit beyond the log end offset, as after a topic is re-created"
+        );
         let offline = entry((TOPIC, 5));
         assert_eq!((offline.next, offline.records(), offline.committed), (NextRecord::Unreachable, None, Some(2)));
         let deleted = GroupLag { committed: Some(1), log_start: -1, log_end: -1, next: NextRecord::CaughtUp };
@@ -86,11 +90,12 @@ fn offset_fetch_response_is_parsed_in_every_version() {
         OffsetFetchResponse { groups: vec![group], ..OffsetFetchResponse::default() }
     };
     for response in [old, new(0, 0)] {
-        let read = committed("x", response).expect("is read");
+        let read = committed("x", response).expect("the offsets should be extracted");
         let rows: Vec<_> = read.iter().map(|(tp, entry)| (tp.1, entry.offset, entry.metadata.as_str())).collect();
         assert_eq!(rows, [(0, 7, "m")]);
     }
     assert!(committed("x", new(ErrorCode::GroupIdNotFound.code(), 0)).expect("nothing").is_empty());
-    let rejected = committed("x", new(0, ErrorCode::TopicAuthorizationFailed.code())).expect_err("is refused");
+    let rejected = committed("x", new(0, ErrorCode::TopicAuthorizationFailed.code()))
+        .expect_err("the partition error should be returned");
     assert_eq!(rejected.code(), Some(ErrorCode::TopicAuthorizationFailed));
 }

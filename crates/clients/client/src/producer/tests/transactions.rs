@@ -14,7 +14,7 @@ fn transactional() -> ProducerOptions {
 fn batches(broker: &Rc<Broker>, partition: usize) -> Vec<(i16, i32)> {
     let state = broker.state.borrow();
     let seen = Batches::new(&state.partitions[partition].log).map(|batch| {
-        let header = batch.expect("a batch").header;
+        let header = batch.expect("the batch should decode").header;
         assert!(header.is_transactional());
         (header.producer_epoch.0, header.base_sequence)
     });
@@ -22,15 +22,15 @@ fn batches(broker: &Rc<Broker>, partition: usize) -> Vec<(i16, i32)> {
 }
 
 async fn run_three_transactions(producer: &Producer) {
-    producer.begin_transaction().expect("nothing is open");
+    producer.begin_transaction().expect("no transaction should be open");
     send_numbers(producer, 0, 2).await;
     let offset = CommittedOffset { offset: 7, leader_epoch: -1, metadata: String::new() };
     let offsets = BTreeMap::from([(("in".to_owned(), 3), offset)]);
     producer.commit_offsets(&GroupMetadata::without_members("readers"), &offsets).await.expect("committed");
     producer.commit().await.expect("committed");
-    producer.begin_transaction().expect("it has ended");
-    producer.commit().await.expect("there is nothing to say");
-    producer.begin_transaction().expect("it has ended");
+    producer.begin_transaction().expect("the previous transaction should have ended");
+    producer.commit().await.expect("an empty transaction should commit");
+    producer.begin_transaction().expect("the previous transaction should have ended");
     send_numbers(producer, 2, 3).await;
     producer.flush().await.expect("appended");
     producer.abort().await.expect("aborted");
@@ -40,7 +40,7 @@ async fn run_three_transactions(producer: &Producer) {
 async fn v2_adds_partitions_implicitly_and_bumps_epoch_per_transaction() {
     let prepare = |state: &mut crate::testing::State| state.transaction_version = 2;
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, transactional()).await.expect("a producer");
+        let producer = Producer::new(client, transactional()).await.expect("the producer should be created");
         run_three_transactions(&producer).await;
         assert_eq!(broker.state.borrow().coordinator_requests, ["init", "readers has in-3 up to 7", "commit", "abort"]);
         assert_eq!(batches(&broker, 0), [(1, 0), (1, 1), (2, 0)]);
@@ -52,7 +52,7 @@ async fn v2_adds_partitions_implicitly_and_bumps_epoch_per_transaction() {
 async fn v1_sends_add_partitions_to_txn_before_producing() {
     let prepare = |state: &mut crate::testing::State| state.transaction_version = 1;
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, transactional()).await.expect("a producer");
+        let producer = Producer::new(client, transactional()).await.expect("the producer should be created");
         run_three_transactions(&producer).await;
         let mut requests = broker.state.borrow().coordinator_requests.clone();
         // Adding the group does not wait for the partition's leader, so the order varies.
@@ -74,14 +74,14 @@ async fn producer_continues_after_failed_transaction() {
             state.faults = VecDeque::from([ProduceFault::Code(ErrorCode::MessageTooLarge)]);
         };
         with_broker(1, prepare, async |client, broker| {
-            let producer = Producer::new(client, transactional()).await.expect("a producer");
-            producer.begin_transaction().expect("nothing is open");
+            let producer = Producer::new(client, transactional()).await.expect("the producer should be created");
+            producer.begin_transaction().expect("no transaction should be open");
             send_numbers(&producer, 0, 1).await;
-            let error = producer.commit().await.expect_err("a record is missing");
+            let error = producer.commit().await.expect_err("the commit should fail because a record is missing");
             assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge));
-            assert!(producer.commit().await.is_err(), "it stays so");
+            assert!(producer.commit().await.is_err(), "a second commit should also fail");
             producer.abort().await.expect("aborted");
-            producer.begin_transaction().expect("it has ended");
+            producer.begin_transaction().expect("the previous transaction should have ended");
             send_numbers(&producer, 1, 2).await;
             producer.commit().await.expect("committed");
             assert_eq!(values(&broker, 0), ["1"]);
@@ -97,16 +97,21 @@ async fn send_outside_transaction_is_rejected() {
         1,
         |state| state.transaction_version = 2,
         async |client, broker| {
-            let producer = Producer::new(client.clone(), transactional()).await.expect("a producer");
+            let producer =
+                Producer::new(client.clone(), transactional()).await.expect("the producer should be created");
             let record = ProducerRecord { value: Some(b"x"), ..ProducerRecord::default() };
             assert!(producer.send(TOPIC, &record).await.is_err());
             assert!(producer.commit().await.is_err() && producer.abort().await.is_err());
-            producer.begin_transaction().expect("nothing is open");
-            assert!(producer.begin_transaction().is_err(), "one at a time");
-            let plain = Producer::new(client.clone(), one_record_batches()).await.expect("a producer");
-            assert!(plain.begin_transaction().is_err(), "it has no transactional id");
+            producer.begin_transaction().expect("no transaction should be open");
+            assert!(producer.begin_transaction().is_err(), "only one transaction may be open at a time");
+            let plain =
+                Producer::new(client.clone(), one_record_batches()).await.expect("the producer should be created");
+            assert!(
+                plain.begin_transaction().is_err(),
+                "a producer without a transactional ID should not begin a transaction"
+            );
             let hasty = ProducerOptions { acks: Acks::Leader, ..transactional() };
-            assert!(Producer::new(client, hasty).await.is_err(), "what is committed must be kept");
+            assert!(Producer::new(client, hasty).await.is_err(), "transactions should require acks=all");
             assert_eq!(broker.state.borrow().produce_count, 0);
         },
     )

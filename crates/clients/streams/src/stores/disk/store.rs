@@ -63,7 +63,7 @@ pub(super) struct DiskStore {
     /// The progress of all rows, and of the flushed rows.
     progress: ChangelogProgress,
     flushed_progress: ChangelogProgress,
-    /// All keys below `deleted_below` are deleted. `flushed_deleted_below` is the floor of the flushed rows.
+    /// All keys below `deleted_below` are deleted. `flushed_deleted_below` is the same bound for the flushed rows.
     deleted_below: Vec<u8>,
     flushed_deleted_below: Vec<u8>,
     /// Committed changes that have not been flushed.
@@ -188,8 +188,7 @@ impl DiskStore {
             Err(fjall::Error::Io(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
-        self.disk_error
-            .get_or_init(|| format!("the state of {} cannot be read or written: {reason}", &**self.rows.name()));
+        self.disk_error.get_or_init(|| format!("cannot read or write state store {}: {reason}", &**self.rows.name()));
         None
     }
 }
@@ -197,7 +196,10 @@ impl DiskStore {
 /// Encodes a key for storage on disk.
 fn stored(key: &[u8]) -> fjall::Result<Bytes> {
     if key.len() > KEY_BYTES_MAX {
-        let reason = format!("a key has {} bytes, and the disk takes {KEY_BYTES_MAX}; use StateOn::Memory", key.len());
+        let reason = format!(
+            "a key has {} bytes, but on-disk stores allow at most {KEY_BYTES_MAX}; use StateStorage::Memory",
+            key.len()
+        );
         return Err(std::io::Error::other(reason).into());
     }
     let mut stored = Bytes::from_slice(&[ROW]);

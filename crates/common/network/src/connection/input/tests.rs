@@ -35,7 +35,10 @@ async fn s01_s03_memory_grows_only_with_bytes_received() {
             }
             assert_eq!(input.next_frame(), Ok(None));
             let capacity = input.buffer.capacity();
-            assert!(capacity <= 2 * received + 2 * BUFFER_BYTES, "{capacity} bytes held for {received} received");
+            assert!(
+                capacity <= 2 * received + 2 * BUFFER_BYTES,
+                "{capacity} bytes allocated for {received} bytes received"
+            );
         }
     }
 }
@@ -60,7 +63,7 @@ async fn response(size: usize) -> Vec<usize> {
     capacities.dedup();
     let frame = input.next_frame().expect("valid").expect("complete");
     let owned = input.take_frame(frame);
-    assert!(owned == sent && input.buffer.capacity() == 0, "it leaves in its buffer");
+    assert!(owned == sent && input.buffer.capacity() == 0, "the frame should take over the receive buffer");
     capacities
 }
 
@@ -85,7 +88,7 @@ async fn s13_idle_connection_holds_no_buffer() {
     assert_eq!(input.next_frame(), Ok(None));
     input.compact();
     assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::WouldBlock);
-    assert!(input.buffer.capacity() > 0, "half a size is held");
+    assert!(input.buffer.capacity() > 0, "a partial size prefix should stay buffered");
     near.write_all(&[0, 0, 1, 9]).await.expect("writes");
     while receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
         tokio::task::yield_now().await;
@@ -120,7 +123,7 @@ async fn read_size_adapts_to_frame_arrival_rate() {
             input.compact();
         }
     }
-    assert!(largest > 2 * BUFFER_BYTES, "at most {largest} bytes at once");
+    assert!(largest > 2 * BUFFER_BYTES, "the largest read was only {largest} bytes");
     // Once traffic drops, the connection soon stops using a large buffer.
     for _ in 0..8 {
         near.write_all(&frame[..]).await.expect("writes");
@@ -157,7 +160,7 @@ async fn s03_partial_frame_after_large_frame_releases_large_buffer() {
     input.compact();
     assert_eq!((input.next_frame(), &input.buffer[..]), (Ok(None), &[0, 0, 0, 9, 7][..]));
     assert!(input.buffer.capacity() <= BUFFER_BYTES, "{} bytes", input.buffer.capacity());
-    let mut near = sender.await.expect("no panic");
+    let mut near = sender.await.expect("the task should not panic");
     near.write_all(&[7; 8]).await.expect("writes");
     while input.next_frame().expect("valid").is_none() {
         if receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {

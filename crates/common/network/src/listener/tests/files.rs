@@ -27,7 +27,7 @@ impl SendFile for MemFile {
     }
 
     fn read_at(&self, position: u64, buf: &mut [u8]) -> io::Result<usize> {
-        let rest = &self.0[usize::try_from(position).expect("a small file").min(self.0.len())..];
+        let rest = &self.0[usize::try_from(position).expect("the position should fit in a usize").min(self.0.len())..];
         let len = rest.len().min(buf.len());
         buf[..len].copy_from_slice(&rest[..len]);
         Ok(len)
@@ -44,7 +44,7 @@ impl SendFile for ChunkedMemFile {
     }
 
     fn bytes_in_memory(&self, position: u64) -> Option<&[u8]> {
-        let (bytes, start) = (&self.0.0, usize::try_from(position).expect("a small file"));
+        let (bytes, start) = (&self.0.0, usize::try_from(position).expect("the position should fit in a usize"));
         bytes.get(start..(start + 1).next_multiple_of(1 << 20).min(bytes.len()))
     }
 
@@ -68,7 +68,7 @@ pub(super) fn test_content(len: usize) -> Vec<u8> {
 pub(super) fn os_file(content: &[u8]) -> Arc<dyn SendFile> {
     let dir = TempDir::new("send-file");
     let options = std::fs::OpenOptions::new().read(true).write(true).create_new(true).clone();
-    let file = options.open(dir.join("file")).expect("a temporary file");
+    let file = options.open(dir.join("file")).expect("the temporary file should open");
     file.write_all_at(content, 0).expect("writes");
     Arc::new(OsFile(file))
 }
@@ -121,15 +121,18 @@ async fn file_ranges_are_sent_at_correct_positions() {
                     .write_all(&[with_size_prefix(b"f"), with_size_prefix(b"e"), with_size_prefix(b"f")].concat())
                     .await
                     .expect("writes");
-                assert!(read_frame(&mut stream).await.expect("a reply") == expected, "{gaps:?} {ranges:?}");
-                assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"e");
                 assert!(
-                    read_frame(&mut stream).await.expect("a reply") == expected,
+                    read_frame(&mut stream).await.expect("a response should arrive") == expected,
+                    "{gaps:?} {ranges:?}"
+                );
+                assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"e");
+                assert!(
+                    read_frame(&mut stream).await.expect("a response should arrive") == expected,
                     "{gaps:?} {ranges:?}, second time"
                 );
             }
         }
-        assert!(service.offload_count.get() > 3, "some sends were handed over, and one of them cancelled");
+        assert!(service.offload_count.get() > 3, "several sends should be offloaded, and one of them canceled");
     })
     .await;
 }
@@ -146,7 +149,7 @@ async fn truncated_file_closes_connection() {
             let mut stream = running.connect().await;
             stream.write_all(&[with_size_prefix(b"f"), with_size_prefix(b"e")].concat()).await.expect("writes");
             let mut received = Vec::new();
-            stream.read_to_end(&mut received).await.expect("an orderly end");
+            stream.read_to_end(&mut received).await.expect("the connection should close cleanly");
             assert_eq!(received.len(), 4 + 4 + 300_000);
         })
         .await;
@@ -167,10 +170,10 @@ async fn kafka_7504_cold_file_read_does_not_block_other_connections() {
             tokio::task::yield_now().await;
         }
         hot.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        assert_eq!(read_frame(&mut hot).await.expect("a reply"), b"e");
+        assert_eq!(read_frame(&mut hot).await.expect("a response should arrive"), b"e");
         gate.open();
-        assert!(read_frame(&mut cold).await.expect("a reply") == expected);
-        assert!(service.prefetch_count.get() >= 3, "every slice is asked for");
+        assert!(read_frame(&mut cold).await.expect("a response should arrive") == expected);
+        assert!(service.prefetch_count.get() >= 3, "every slice should be prefetched");
     })
     .await;
 }
@@ -191,11 +194,11 @@ async fn offloaded_send_blocks_only_its_own_connection() {
             tokio::task::yield_now().await;
         }
         hot.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        assert_eq!(read_frame(&mut hot).await.expect("a reply"), b"e");
-        assert_eq!(service.offload_count.get(), 1, "the connection waits for the first one");
+        assert_eq!(read_frame(&mut hot).await.expect("a response should arrive"), b"e");
+        assert_eq!(service.offload_count.get(), 1, "the connection should wait for the first offloaded send");
         service.offload_gate.open();
-        assert!(read_frame(&mut cold).await.expect("a reply") == expected);
-        assert_eq!(read_frame(&mut cold).await.expect("a reply"), b"e");
+        assert!(read_frame(&mut cold).await.expect("a response should arrive") == expected);
+        assert_eq!(read_frame(&mut cold).await.expect("a response should arrive"), b"e");
     })
     .await;
 }
@@ -206,7 +209,7 @@ struct SendSizeRecorder(std::sync::Mutex<Vec<usize>>);
 
 impl Observer for SendSizeRecorder {
     fn bytes_out(&self, bytes: usize) {
-        self.0.lock().expect("no test panics with it").push(bytes);
+        self.0.lock().expect("the lock should not be poisoned").push(bytes);
     }
 }
 
@@ -228,11 +231,11 @@ async fn send_sizes_for_two_readers(gaps: &[usize]) -> Vec<usize> {
         }
         gate.open();
         for reader in &mut readers {
-            assert!(read_frame(reader).await.expect("a reply") == expected);
+            assert!(read_frame(reader).await.expect("a response should arrive") == expected);
         }
     })
     .await;
-    sends.0.lock().expect("no test panics with it").clone()
+    sends.0.lock().expect("the lock should not be poisoned").clone()
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ async fn idle_connection_is_closed_unless_response_is_pending() {
         assert!(is_closed(&mut idle).await);
         assert_eq!(started.elapsed().as_secs(), 600);
         gate.open();
-        assert_eq!(read_frame(&mut waiting).await.expect("still open"), b"l");
+        assert_eq!(read_frame(&mut waiting).await.expect("the connection should still be open"), b"l");
     })
     .await;
 }
@@ -31,7 +31,7 @@ async fn activity_extends_idle_deadline() {
         let started = tokio::time::Instant::now();
         tokio::time::advance(Duration::from_secs(400)).await;
         stream.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"e");
+        assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"e");
         assert!(is_closed(&mut stream).await);
         assert_eq!(started.elapsed().as_secs(), 1000);
     })
@@ -52,7 +52,7 @@ async fn s03_trickling_frame_times_out() {
                 break;
             }
             minutes += 1;
-            assert!(minutes < 30, "a byte a minute keeps it open");
+            assert!(minutes < 30, "one byte per minute should not keep the connection open");
         }
         assert!((600..720).contains(&started.elapsed().as_secs()));
     })
@@ -66,16 +66,16 @@ async fn s12_peer_that_never_reads_gets_backpressure() {
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let flood: Vec<u8> = with_size_prefix(b"b").repeat(1000);
-        stream.write_all(&flood).await.expect("small enough for the socket buffers");
+        stream.write_all(&flood).await.expect("the data should fit in the socket buffers");
         let mut other = running.connect().await;
         for _ in 0..50 {
             other.write_all(&with_size_prefix(b"e")).await.expect("writes");
-            read_frame(&mut other).await.expect("others are served");
+            read_frame(&mut other).await.expect("other connections should be served");
         }
         let handled = service.calls.get() - 50;
-        assert!(handled < 400, "{handled} requests were answered to a peer that reads nothing");
+        assert!(handled < 400, "{handled} requests were handled for a peer that reads nothing");
         for _ in 0..1000 {
-            assert_eq!(read_frame(&mut stream).await.expect("a reply").len(), 100_000);
+            assert_eq!(read_frame(&mut stream).await.expect("a response should arrive").len(), 100_000);
         }
     })
     .await;
@@ -92,12 +92,12 @@ async fn s12_pending_response_count_is_bounded() {
         let mut other = running.connect().await;
         for _ in 0..20 {
             other.write_all(&with_size_prefix(b"e")).await.expect("writes");
-            read_frame(&mut other).await.expect("others are served");
+            read_frame(&mut other).await.expect("other connections should be served");
         }
         assert_eq!(service.calls.get(), 10 + 20);
         gate.open();
         for _ in 0..1000 {
-            assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"l");
+            assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"l");
         }
     })
     .await;
@@ -115,13 +115,13 @@ async fn s12_responses_behind_pending_one_are_bounded_in_bytes() {
         let mut other = running.connect().await;
         for _ in 0..20 {
             other.write_all(&with_size_prefix(b"e")).await.expect("writes");
-            read_frame(&mut other).await.expect("others are served");
+            read_frame(&mut other).await.expect("other connections should be served");
         }
-        assert_eq!(service.calls.get(), 1 + 3 + 20, "the third goes beyond the limit");
+        assert_eq!(service.calls.get(), 1 + 3 + 20, "the third response should exceed the limit");
         gate.open();
-        assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"l");
+        assert_eq!(read_frame(&mut stream).await.expect("a response should arrive"), b"l");
         for _ in 0..200 {
-            assert_eq!(read_frame(&mut stream).await.expect("a reply").len(), 100_000);
+            assert_eq!(read_frame(&mut stream).await.expect("a response should arrive").len(), 100_000);
         }
     })
     .await;
@@ -159,14 +159,17 @@ async fn s12_unread_responses_are_bounded_across_connections() {
         let mut other = running.connect().await;
         for _ in 0..50 {
             other.write_all(&with_size_prefix(b"b")).await.expect("writes");
-            assert_eq!(read_frame(&mut other).await.expect("others are served").len(), LARGE_RESPONSE_BYTES);
+            assert_eq!(
+                read_frame(&mut other).await.expect("other connections should be served").len(),
+                LARGE_RESPONSE_BYTES
+            );
         }
         // The limit may be exceeded by one response per connection, plus what one connection generates in a turn.
         let bound = (30 + NON_READING_PEERS + 12) * (LARGE_RESPONSE_BYTES + 4);
-        assert!(memory.used_bytes() <= bound, "{} bytes are held, {bound} are the bound", memory.used_bytes());
+        assert!(memory.used_bytes() <= bound, "{} bytes are in use, but the bound is {bound}", memory.used_bytes());
         for stream in &mut streams {
             for _ in 0..REQUESTS_PER_PEER {
-                assert_eq!(read_frame(stream).await.expect("a reply").len(), LARGE_RESPONSE_BYTES);
+                assert_eq!(read_frame(stream).await.expect("a response should arrive").len(), LARGE_RESPONSE_BYTES);
             }
         }
         drop(streams);
@@ -193,12 +196,21 @@ async fn s12_non_reading_peer_is_closed_when_memory_is_exhausted() {
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(closed.slow_closes.load(Ordering::Relaxed), 0, "{} bytes are not all", memory.used_bytes());
+        assert_eq!(
+            closed.slow_closes.load(Ordering::Relaxed),
+            0,
+            "no connection should be closed with only {} bytes in use",
+            memory.used_bytes()
+        );
         let _deaf = connect_non_readers(&running).await;
         let started = tokio::time::Instant::now();
         while closed.slow_closes.load(Ordering::Relaxed) == 0 {
             tokio::time::advance(Duration::from_millis(500)).await;
-            assert!(started.elapsed().as_secs() < 60, "nobody is closed, and {} bytes are held", memory.used_bytes());
+            assert!(
+                started.elapsed().as_secs() < 60,
+                "no connection was closed, and {} bytes are in use",
+                memory.used_bytes()
+            );
         }
     })
     .await;
@@ -224,8 +236,8 @@ async fn s12_peer_is_not_closed_for_responses_behind_pending_one() {
             tokio::time::advance(Duration::from_millis(500)).await;
         }
         gate.open();
-        assert_eq!(read_frame(&mut waiting).await.expect("a reply"), b"l");
-        assert_eq!(read_frame(&mut waiting).await.expect("a reply").len(), LARGE_RESPONSE_BYTES);
+        assert_eq!(read_frame(&mut waiting).await.expect("a response should arrive"), b"l");
+        assert_eq!(read_frame(&mut waiting).await.expect("a response should arrive").len(), LARGE_RESPONSE_BYTES);
     })
     .await;
 }
@@ -245,15 +257,15 @@ async fn s16_pipelined_work_yields_to_other_connections() {
             tokio::task::yield_now().await;
         }
         other.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        assert_eq!(read_frame(&mut other).await.expect("a reply"), b"e");
+        assert_eq!(read_frame(&mut other).await.expect("a response should arrive"), b"e");
         let before = service.calls.get();
         assert!(
             before < PIPELINED_REQUESTS / 4,
-            "{before} requests were answered before another connection's only one"
+            "{before} requests were handled before another connection's only request"
         );
         for stream in &mut busy {
             for _ in 0..PIPELINED_REQUESTS {
-                assert_eq!(read_frame(stream).await.expect("a reply"), b"w");
+                assert_eq!(read_frame(stream).await.expect("a response should arrive"), b"w");
             }
         }
     })
@@ -269,7 +281,7 @@ async fn s13_per_ip_connection_limit_is_enforced() {
         let first = running.connect().await;
         let mut second = running.connect().await;
         second.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        read_frame(&mut second).await.expect("a reply");
+        read_frame(&mut second).await.expect("a response should arrive");
         assert!(is_closed(&mut running.connect().await).await);
         drop(first);
         while quotas.total() > 1 {
@@ -277,7 +289,7 @@ async fn s13_per_ip_connection_limit_is_enforced() {
         }
         let mut third = running.connect().await;
         third.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        assert_eq!(read_frame(&mut third).await.expect("a reply"), b"e");
+        assert_eq!(read_frame(&mut third).await.expect("a response should arrive"), b"e");
     })
     .await;
 }

@@ -33,7 +33,7 @@ fn low_request_memory() -> (ListenerOptions, Arc<RequestMemory>, Arc<MemoryEvent
 /// Sends the start of a 900,000-byte frame.
 async fn send_partial_frame(stream: &mut TcpStream, bytes: usize) {
     stream.write_all(&900_000_i32.to_be_bytes()).await.expect("writes");
-    stream.write_all(&vec![b'e'; bytes]).await.expect("small enough for the socket buffers");
+    stream.write_all(&vec![b'e'; bytes]).await.expect("the data should fit in the socket buffers");
 }
 
 async fn wait_for_contention(memory: &RequestMemory) {
@@ -47,14 +47,14 @@ async fn echo(stream: &mut TcpStream, bytes: usize) {
     let (mut reader, mut writer) = stream.split();
     let frame = with_size_prefix(&body);
     let read = async {
-        let size = reader.read_i32().await.expect("a size");
-        let mut back = vec![0; usize::try_from(size).expect("a valid size")];
-        reader.read_exact(&mut back).await.expect("a body");
+        let size = reader.read_i32().await.expect("the size should be read");
+        let mut back = vec![0; usize::try_from(size).expect("the size should not be negative")];
+        reader.read_exact(&mut back).await.expect("the body should be read");
         back
     };
     let (sent, back) = tokio::join!(writer.write_all(&frame), read);
     sent.expect("writes");
-    assert!(back == body, "{bytes} bytes came back changed");
+    assert!(back == body, "the echo of {bytes} bytes differs from the request");
 }
 
 #[tokio::test(start_paused = true)]
@@ -73,13 +73,13 @@ async fn s03_partial_frames_do_not_starve_other_connections() {
         for bytes in [1, 100, 16_000] {
             echo(&mut small, bytes).await;
         }
-        assert_eq!(started.elapsed().as_millis(), 0, "a small request waits for nobody");
+        assert_eq!(started.elapsed().as_millis(), 0, "a small request should not wait for memory");
         assert!(memory.used_bytes() <= 2 * MIB, "{} bytes", memory.used_bytes());
         let mut large = running.connect().await;
         echo(&mut large, 800_000).await;
-        assert!(started.elapsed().as_secs() < 60, "it took {:?}", started.elapsed());
+        assert!(started.elapsed().as_secs() < 60, "the request took {:?}", started.elapsed());
         let slow = counts.slow_closes.load(Ordering::Relaxed);
-        assert!(slow > 0 && counts.memory_waits.load(Ordering::Relaxed) > 0, "{slow} were closed");
+        assert!(slow > 0 && counts.memory_waits.load(Ordering::Relaxed) > 0, "{slow} slow connections were closed");
         drop(stalled);
         while memory.used_bytes() > 0 {
             tokio::task::yield_now().await;
@@ -96,7 +96,7 @@ async fn s03_slow_sender_is_closed_only_while_others_wait() {
         send_partial_frame(&mut slow, 600_000).await;
         for _ in 0..60 {
             tokio::time::advance(Duration::from_secs(1)).await;
-            slow.write_all(&[b'e'; 100]).await.expect("nobody minds");
+            slow.write_all(&[b'e'; 100]).await.expect("the connection should stay open while memory is uncontended");
         }
         let mut other = running.connect().await;
         let mut dripping = true;
@@ -131,7 +131,7 @@ async fn s03_concurrent_large_frames_all_complete() {
                 let (mut reader, mut writer) = stream.split();
                 let read = async {
                     let mut back = vec![0; 900_004];
-                    reader.read_exact(&mut back).await.expect("a reply");
+                    reader.read_exact(&mut back).await.expect("a response should arrive");
                 };
                 let rest = vec![b'e'; 500_000];
                 let (sent, ()) = tokio::join!(writer.write_all(&rest), read);
@@ -141,7 +141,7 @@ async fn s03_concurrent_large_frames_all_complete() {
         }
         let mut completed = 0;
         while let Some(ended) = going.join_next().await {
-            ended.expect("no panic");
+            ended.expect("the task should not panic");
             completed += 1;
         }
         assert_eq!(completed, PARTIAL_SENDERS);
@@ -167,7 +167,7 @@ async fn backpressured_connection_releases_empty_buffer() {
             tokio::task::yield_now().await;
         }
         gate.open();
-        assert_eq!(read_frame(&mut stream).await.expect("a reply").len(), 300_000);
+        assert_eq!(read_frame(&mut stream).await.expect("a response should arrive").len(), 300_000);
     })
     .await;
 }

@@ -20,7 +20,7 @@ struct TestCa(Issuer<'static, KeyPair>, String);
 
 fn cert_params(name: &str, hosts: &[&str]) -> CertificateParams {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
-    let mut parameters = CertificateParams::new(hosts).expect("the names are in order");
+    let mut parameters = CertificateParams::new(hosts).expect("the host names should be valid");
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
     parameters
@@ -28,9 +28,10 @@ fn cert_params(name: &str, hosts: &[&str]) -> CertificateParams {
 
 impl TestCa {
     fn new() -> TestCa {
-        let (key, mut parameters) = (KeyPair::generate().expect("a key"), cert_params("Test CA", &[]));
+        let (key, mut parameters) =
+            (KeyPair::generate().expect("the key should be generated"), cert_params("Test CA", &[]));
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let certificate = parameters.self_signed(&key).expect("a certificate").pem();
+        let certificate = parameters.self_signed(&key).expect("the certificate should be signed").pem();
         TestCa(Issuer::new(parameters, key), certificate)
     }
 
@@ -39,8 +40,9 @@ impl TestCa {
         let write = |name: &str, text: String| std::fs::write(dir.join(name), text).expect("writes");
         write("ca.pem", self.1.clone());
         for (name, hosts) in [("node", &["localhost"][..]), ("alice", &[])] {
-            let key = KeyPair::generate().expect("a key");
-            let certificate = cert_params(name, hosts).signed_by(&key, &self.0).expect("a certificate");
+            let key = KeyPair::generate().expect("the key should be generated");
+            let certificate =
+                cert_params(name, hosts).signed_by(&key, &self.0).expect("the certificate should be signed");
             write(&format!("{name}.pem"), key.serialize_pem() + &certificate.pem());
         }
     }
@@ -55,16 +57,16 @@ fn settings(dir: &Path, identity: Option<&str>, further: &[(&str, &str)]) -> Tls
         "ssl.truststore.location" => Some(path("ca.pem")),
         _ => further.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()),
     };
-    TlsSettings::read(&value).expect("the settings are in order")
+    TlsSettings::read(&value).expect("the settings should be valid")
 }
 
 fn tls_listener_options(dir: &Path, further: &[(&str, &str)]) -> ListenerOptions {
-    let tls = TlsServer::new(settings(dir, Some("node.pem"), further)).expect("the files are in order");
+    let tls = TlsServer::new(settings(dir, Some("node.pem"), further)).expect("the TLS files should be valid");
     ListenerOptions { tls: Some(tls), ..options() }
 }
 
 fn client(dir: &Path, identity: Option<&str>) -> TlsClient {
-    TlsClient::new(settings(dir, identity, &[])).expect("the files are in order")
+    TlsClient::new(settings(dir, identity, &[])).expect("the TLS files should be valid")
 }
 
 /// Sends an `e` frame and returns the response. With TLS 1.3, a client learns only on its first read that its
@@ -77,7 +79,7 @@ async fn send_echo(running: &RunningListener, client: &TlsClient, host: &str) ->
 
 async fn read(stream: &mut TlsStream<ReadAheadSocket>) -> io::Result<Vec<u8>> {
     let len = stream.read_i32().await?;
-    let mut body = vec![0; usize::try_from(len).expect("a valid size")];
+    let mut body = vec![0; usize::try_from(len).expect("the size should not be negative")];
     stream.read_exact(&mut body).await?;
     Ok(body)
 }
@@ -95,7 +97,8 @@ async fn handshake_uses_x25519_without_hello_retry() {
             let stream = client(&dir, None).connect("localhost", running.connect().await).await.expect("TLS begins");
             let connection = stream.get_ref().1;
             assert_eq!(connection.handshake_kind(), Some(rustls::HandshakeKind::Full));
-            let group = connection.negotiated_key_exchange_group().expect("keys were exchanged").name();
+            let group =
+                connection.negotiated_key_exchange_group().expect("a key exchange group should be negotiated").name();
             assert_eq!(group, rustls::NamedGroup::X25519);
         },
     )
@@ -108,14 +111,15 @@ async fn server_cipher_preference_wins() {
     let dir = TempDir::new("tls-cipher");
     TestCa::new().write(&dir);
     let both = ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,TLS_AES_128_GCM_SHA256");
-    let client = TlsClient::new(settings(&dir, None, &[both])).expect("the files are in order");
+    let client = TlsClient::new(settings(&dir, None, &[both])).expect("the TLS files should be valid");
     for (named, chosen) in [(&[][..], "TLS13_AES_128_GCM_SHA256"), (&[both], "TLS13_AES_256_GCM_SHA384")] {
         with_listener(
             tls_listener_options(&dir, named),
             Rc::new(ScriptedService::default()),
             async |running: RunningListener| {
                 let stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
-                let suite = stream.get_ref().1.negotiated_cipher_suite().expect("they agreed on one").suite();
+                let suite =
+                    stream.get_ref().1.negotiated_cipher_suite().expect("a cipher suite should be negotiated").suite();
                 assert_eq!(format!("{suite:?}"), chosen);
             },
         )
@@ -123,13 +127,17 @@ async fn server_cipher_preference_wins() {
     }
 }
 
-#[expect(deprecated, reason = "the provider that the node has")]
+#[expect(deprecated, reason = "the test uses the same crypto provider as the node")]
 fn single_curve_client_config(dir: &Path, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(dir.join("ca.pem")).expect("a certificate")).expect("it is in order");
+    roots
+        .add(CertificateDer::from_pem_file(dir.join("ca.pem")).expect("the certificate should be signed"))
+        .expect("the CA certificate should be valid");
     let provider = CryptoProvider { kx_groups: vec![ring::kx_group::SECP384R1], ..ring::default_provider() };
     let config = ClientConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(&[version]);
-    Arc::new(config.expect("a version").with_root_certificates(roots).with_no_client_auth())
+    Arc::new(
+        config.expect("the protocol version should be supported").with_root_certificates(roots).with_no_client_auth(),
+    )
 }
 
 /// Regression test: clients that offer only P-384, as some security policies require, were rejected.
@@ -143,12 +151,17 @@ async fn client_with_only_p_384_can_connect() {
         async |running: RunningListener| {
             for version in [&TLS13, &TLS12] {
                 let connector = tokio_rustls::TlsConnector::from(single_curve_client_config(&dir, version));
-                let name = "localhost".try_into().expect("a name");
+                let name = "localhost".try_into().expect("the server name should be valid");
                 let mut stream = connector.connect(name, running.connect().await).await.expect("TLS begins");
-                let group = stream.get_ref().1.negotiated_key_exchange_group().expect("keys were exchanged").name();
+                let group = stream
+                    .get_ref()
+                    .1
+                    .negotiated_key_exchange_group()
+                    .expect("a key exchange group should be negotiated")
+                    .name();
                 assert_eq!(group, rustls::NamedGroup::secp384r1);
                 stream.write_all(&with_size_prefix(b"e")).await.expect("writes");
-                assert_eq!(stream.read_i32().await.expect("an echo"), 1);
+                assert_eq!(stream.read_i32().await.expect("the echo should arrive"), 1);
             }
         },
     )
@@ -168,12 +181,20 @@ async fn tls_carries_frames_and_files() {
             let stream = running.connect().await;
             let mut stream = client(&dir, Some("alice.pem")).connect("localhost", stream).await.expect("TLS begins");
             stream.write_all(&with_size_prefix(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
-            assert_eq!(read(&mut stream).await.expect("an echo")[1..], content[..200_000]);
+            assert_eq!(read(&mut stream).await.expect("the echo should arrive")[1..], content[..200_000]);
             let file_ranges = [(os_file(&content), 5, 2_500_000), (os_file(&content), 0, 10)];
             let expected = set_up_response(&service, &[10, 3, 4], &file_ranges, &content);
             stream.write_all(&with_size_prefix(b"f")).await.expect("writes");
-            assert!(read(&mut stream).await.expect("files") == expected, "the files do not stand where they belong");
-            assert_eq!(send_echo(&running, &client(&dir, None), "localhost").await.expect("nobody must"), b"e!");
+            assert!(
+                read(&mut stream).await.expect("files") == expected,
+                "the file ranges are misplaced in the response"
+            );
+            assert_eq!(
+                send_echo(&running, &client(&dir, None), "localhost")
+                    .await
+                    .expect("a client certificate should not be required"),
+                b"e!"
+            );
         })
         .await;
         assert_eq!(*service.cert_subjects.borrow(), [Some("CN=alice".to_owned()), None]);
@@ -190,41 +211,62 @@ async fn s34_invalid_certificates_are_rejected() {
     let options = tls_listener_options(&dir, &[("ssl.client.auth", "required")]);
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let alice = client(&dir, Some("alice.pem"));
-        assert_eq!(send_echo(&running, &alice, "localhost").await.expect("she is known"), b"e!");
-        assert!(send_echo(&running, &alice, "other.example").await.is_err(), "the certificate is for localhost");
-        assert!(send_echo(&running, &client(&dir, None), "localhost").await.is_err(), "a certificate is required");
-        assert!(send_echo(&running, &client(&foreign, None), "localhost").await.is_err(), "the node is a stranger");
+        assert_eq!(
+            send_echo(&running, &alice, "localhost").await.expect("alice's certificate should be accepted"),
+            b"e!"
+        );
+        assert!(
+            send_echo(&running, &alice, "other.example").await.is_err(),
+            "the certificate should be valid only for localhost"
+        );
+        assert!(
+            send_echo(&running, &client(&dir, None), "localhost").await.is_err(),
+            "a client certificate should be required"
+        );
+        assert!(
+            send_echo(&running, &client(&foreign, None), "localhost").await.is_err(),
+            "the client should not trust the node's CA"
+        );
         let forged = std::fs::read(foreign.join("alice.pem")).expect("reads");
         std::fs::write(dir.join("forged.pem"), forged).expect("writes");
         let forged = client(&dir, Some("forged.pem"));
-        assert!(send_echo(&running, &forged, "localhost").await.is_err(), "another authority's alice is another");
+        assert!(
+            send_echo(&running, &forged, "localhost").await.is_err(),
+            "a certificate for alice from another CA should be rejected"
+        );
         let any_host = TlsClient::new(settings(&dir, Some("alice.pem"), &[]).skip_hostname_verification());
-        let any_host = any_host.expect("the files are in order");
-        assert_eq!(send_echo(&running, &any_host, "other.example").await.expect("it does not look"), b"e!");
+        let any_host = any_host.expect("the TLS files should be valid");
+        assert_eq!(
+            send_echo(&running, &any_host, "other.example").await.expect("the host name should not be verified"),
+            b"e!"
+        );
         // Send plaintext frames to the TLS port.
         let mut stream = running.connect().await;
         stream.write_all(&with_size_prefix(b"e")).await.expect("writes");
         while !is_closed(&mut stream).await {}
     })
     .await;
-    assert_eq!(service.calls.get(), 2, "nobody else was heard");
+    assert_eq!(service.calls.get(), 2, "rejected clients should not reach the service");
 }
 
 /// Self-signed certificates without a CA: each side has the other's in its truststore, as in many Kafka clusters.
 #[tokio::test]
 async fn self_signed_certificate_in_truststore_is_accepted() {
     let dir = TempDir::new("tls-pinned");
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate().expect("the key should be generated");
     let mut parameters = cert_params("node", &["localhost"]);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let certificate = parameters.self_signed(&key).expect("a certificate").pem();
+    let certificate = parameters.self_signed(&key).expect("the certificate should be signed").pem();
     std::fs::write(dir.join("ca.pem"), &certificate).expect("writes");
     std::fs::write(dir.join("node.pem"), key.serialize_pem() + &certificate).expect("writes");
     let options = tls_listener_options(&dir, &[("ssl.client.auth", "required")]);
     with_listener(options, Rc::default(), async |running: RunningListener| {
         let both = client(&dir, Some("node.pem"));
-        assert_eq!(send_echo(&running, &both, "localhost").await.expect("it is known"), b"e!");
-        assert!(send_echo(&running, &both, "other.example").await.is_err(), "it is for localhost all the same");
+        assert_eq!(
+            send_echo(&running, &both, "localhost").await.expect("the self-signed certificate should be trusted"),
+            b"e!"
+        );
+        assert!(send_echo(&running, &both, "other.example").await.is_err(), "the host name should still be verified");
     })
     .await;
 }
@@ -234,22 +276,28 @@ async fn replaced_certificate_files_apply_to_new_connections() {
     let dir = TempDir::new("tls-replaced");
     TestCa::new().write(&dir);
     let options = tls_listener_options(&dir, &[]);
-    let tls = options.tls.clone().expect("it has TLS");
+    let tls = options.tls.clone().expect("the listener should have TLS");
     with_listener(options, Rc::default(), async |running: RunningListener| {
         let before = client(&dir, None);
         let mut open = before.connect("localhost", running.connect().await).await.expect("TLS begins");
         TestCa::new().write(&dir);
         let after = client(&dir, None);
-        assert!(send_echo(&running, &after, "localhost").await.is_err(), "nobody has looked yet");
+        assert!(send_echo(&running, &after, "localhost").await.is_err(), "the new files should not be loaded yet");
         tls.reload_if_changed();
-        assert_eq!(send_echo(&running, &after, "localhost").await.expect("the new certificate"), b"e!");
+        assert_eq!(
+            send_echo(&running, &after, "localhost").await.expect("the new certificate should be in use"),
+            b"e!"
+        );
         assert!(send_echo(&running, &before, "localhost").await.is_err());
         open.write_all(&with_size_prefix(b"e")).await.expect("writes");
-        assert_eq!(read(&mut open).await.expect("it stays open"), b"e");
+        assert_eq!(read(&mut open).await.expect("the existing connection should stay open"), b"e");
         // An unreadable certificate leaves the previous one in use.
         std::fs::write(dir.join("node.pem"), "half a file").expect("writes");
         tls.reload_if_changed();
-        assert_eq!(send_echo(&running, &after, "localhost").await.expect("the last good one"), b"e!");
+        assert_eq!(
+            send_echo(&running, &after, "localhost").await.expect("the last valid certificate should stay in use"),
+            b"e!"
+        );
     })
     .await;
 }

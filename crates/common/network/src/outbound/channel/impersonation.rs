@@ -56,8 +56,7 @@ impl Channel {
         let frame = self.send(&request, self.negotiate::<ApiVersionsRequest<'_>>(3..=i16::MAX)?).await?;
         let identity =
             frame.decode()?.unknown_tags.get(IDENTITY).map(|text| String::from_utf8_lossy(text).into_owned());
-        let reason =
-            "cannot act for a user: this requires a Thalweg broker, and CLUSTER_ACTION for the node's principal";
+        let reason = "cannot act on behalf of a user: this requires a Thalweg broker, and CLUSTER_ACTION for the node's principal";
         identity.ok_or_else(|| ChannelError::AuthenticationFailed { address: self.address(), reason: reason.into() })
     }
 }

@@ -120,7 +120,7 @@ impl Task {
         let mut give_up = pin!(state.abort.notified());
         let reason = std::future::poll_fn(|cx| {
             if give_up.as_mut().poll(cx).is_ready() {
-                return Poll::Ready("a request was not answered in time".to_owned());
+                return Poll::Ready("a request timed out".to_owned());
             }
             self.poll(cx)
         })
@@ -146,7 +146,7 @@ impl Task {
                 && !self.transport.has_buffered_output()
             {
                 self.transport.send_close_notify(cx);
-                return Poll::Ready("it was closed by the client".to_owned());
+                return Poll::Ready("the client closed it".to_owned());
             }
             if !(progressed || sent || received) {
                 if self.closing || !self.is_idle_expired(cx) {

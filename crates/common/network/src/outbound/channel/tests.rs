@@ -14,11 +14,15 @@ async fn listen() -> (TcpListener, String) {
 }
 
 async fn read_request(stream: &mut TcpStream) -> (i16, i16, i32) {
-    let size = stream.read_i32().await.expect("a size");
-    let mut body = vec![0; usize::try_from(size).expect("a valid size")];
-    stream.read_exact(&mut body).await.expect("a body");
+    let size = stream.read_i32().await.expect("the size should be read");
+    let mut body = vec![0; usize::try_from(size).expect("the size should not be negative")];
+    stream.read_exact(&mut body).await.expect("the body should be read");
     let mut reader = Reader::new(&body);
-    (reader.i16().expect("a key"), reader.i16().expect("a version"), reader.i32().expect("an id"))
+    (
+        reader.i16().expect("the API key should decode"),
+        reader.i16().expect("the API version should decode"),
+        reader.i32().expect("the correlation ID should decode"),
+    )
 }
 
 fn response(key: ApiKey, version: i16, id: i32, body: &impl Encode) -> Vec<u8> {
@@ -65,8 +69,11 @@ async fn kip511_api_versions_is_retried_with_older_version() {
     let (_stream, channel) = tokio::join!(broker, Channel::connect(&address, ChannelOptions::default()));
     let channel = channel.expect("connects");
     assert_eq!(channel.broker_versions(ApiKey::Metadata), Some(VersionRange { min: 0, max: 5 }));
-    assert_eq!(channel.negotiate::<MetadataRequest<'_>>(0..=i16::MAX).expect("a common version"), 5);
-    let error = channel.negotiate::<MetadataRequest<'_>>(6..=i16::MAX).expect_err("no common version").to_string();
+    assert_eq!(channel.negotiate::<MetadataRequest<'_>>(0..=i16::MAX).expect("there should be a common version"), 5);
+    let error = channel
+        .negotiate::<MetadataRequest<'_>>(6..=i16::MAX)
+        .expect_err("there should be no common version")
+        .to_string();
     assert!(error.contains("Metadata in versions 0-5"), "{error}");
     assert!(channel.negotiate::<ApiVersionsRequest<'_>>(3..=4).is_err());
 }
@@ -98,10 +105,10 @@ async fn responses_match_requests_with_many_in_flight() {
     }
     for (i, in_flight) in started.into_iter().enumerate() {
         let frame = in_flight.response().await.expect("answered");
-        let name = frame.decode().expect("decodes").cluster_id.expect("a name").len();
+        let name = frame.decode().expect("decodes").cluster_id.expect("the cluster ID should be set").len();
         assert_eq!(name, 1 + i * 1500);
     }
-    drop(broker.await.expect("no panic"));
+    drop(broker.await.expect("the task should not panic"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,8 +116,8 @@ async fn request_timeout_closes_channel() {
     let (listener, address) = listen().await;
     let (_stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, ChannelOptions::default()));
     let channel = channel.expect("connects");
-    let error = channel.send(&MetadataRequest::default(), 9).await.map(drop).expect_err("no answer");
-    assert_eq!(error.to_string(), format!("{address} did not answer Metadata within 30000 ms"));
+    let error = channel.send(&MetadataRequest::default(), 9).await.map(drop).expect_err("the request should time out");
+    assert_eq!(error.to_string(), format!("{address} did not respond to Metadata within 30000 ms"));
     let error = channel.send(&MetadataRequest::default(), 9).await.map(drop).expect_err("ended");
     assert!(matches!(error, ChannelError::Closed { .. }), "{error}");
     assert!(channel.is_closed());
@@ -127,7 +134,7 @@ async fn wrong_correlation_id_closes_channel() {
     };
     let request = MetadataRequest::default();
     let (error, ()) = tokio::join!(channel.send(&request, 9), broker);
-    let error = error.map(drop).expect_err("not its answer").to_string();
+    let error = error.map(drop).expect_err("a wrong correlation ID should be rejected").to_string();
     assert!(error.contains("where"), "{error}");
 }
 
@@ -143,7 +150,7 @@ async fn oversized_response_closes_channel_before_allocation() {
     };
     let request = MetadataRequest::default();
     let (error, ()) = tokio::join!(channel.send(&request, 9), broker);
-    let error = error.map(drop).expect_err("too large").to_string();
+    let error = error.map(drop).expect_err("an oversized response should be rejected").to_string();
     assert!(error.contains("2147483647 bytes"), "{error}");
 }
 
@@ -170,7 +177,7 @@ async fn idle_channel_closes() {
         stream.write_all(&response(ApiKey::Metadata, version, id, &cluster("c"))).await.expect("writes");
     };
     let (result, ()) = tokio::join!(channel.send(&request, 5), respond);
-    result.expect("is answered");
+    result.expect("a response should arrive");
     assert!(!channel.is_closed());
     channel.wait_closed().await;
     assert!(channel.is_closed());

@@ -19,17 +19,17 @@ async fn listen() -> (TcpListener, Address) {
 /// Responds to `times` ApiVersions requests.
 async fn respond(stream: &mut TcpStream, times: usize) {
     for _ in 0..times {
-        let size = stream.read_i32().await.expect("a request") as usize;
+        let size = stream.read_i32().await.expect("a request should arrive") as usize;
         let mut frame = vec![0; size];
-        stream.read_exact(&mut frame).await.expect("a whole request");
-        let correlation_id = i32::from_be_bytes(*frame[4..].first_chunk().expect("a header"));
+        stream.read_exact(&mut frame).await.expect("the whole request should arrive");
+        let correlation_id = i32::from_be_bytes(*frame[4..].first_chunk().expect("the request should have a header"));
         let served = ApiVersion { api_key: ApiKey::ApiVersions.code(), max_version: 5, ..ApiVersion::default() };
         let response = ApiVersionsResponse { api_keys: vec![served], ..ApiVersionsResponse::default() };
         let mut writer = protocol::wire::Writer::default();
-        let version = i16::from_be_bytes(*frame[2..].first_chunk().expect("a header"));
+        let version = i16::from_be_bytes(*frame[2..].first_chunk().expect("the request should have a header"));
         protocol::frame::encode_response(correlation_id, ApiKey::ApiVersions, version, &response, &mut writer)
             .expect("fits");
-        stream.write_all(&writer.buf).await.expect("the answer is read");
+        stream.write_all(&writer.buf).await.expect("the response should be written");
     }
 }
 
@@ -43,21 +43,21 @@ async fn exited_peer_is_distinguished_from_closed_connection() {
     let (listener, address) = listen().await;
     let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let server = tokio::spawn(async move {
-        let (mut stream, _) = listener.accept().await.expect("a connection");
+        let (mut stream, _) = listener.accept().await.expect("a connection should arrive");
         respond(&mut stream, 2).await;
         // Read the second request, and then close the connection.
-        let size = stream.read_i32().await.expect("another request") as usize;
-        stream.read_exact(&mut vec![0; size]).await.expect("a whole request");
+        let size = stream.read_i32().await.expect("another request should arrive") as usize;
+        stream.read_exact(&mut vec![0; size]).await.expect("the whole request should arrive");
         drop(stream);
-        let (mut stream, _) = listener.accept().await.expect("a connection that asks whether somebody is there");
+        let (mut stream, _) = listener.accept().await.expect("a liveness probe connection should arrive");
         assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0);
-        let (mut stream, _) = listener.accept().await.expect("a third connection");
+        let (mut stream, _) = listener.accept().await.expect("a third connection should arrive");
         respond(&mut stream, 2).await;
     });
     assert_eq!(send_api_versions(&peers, &address).await, Ok(1));
     assert!(matches!(send_api_versions(&peers, &address).await, Err(PeerError::Disconnected(_))));
     assert_eq!(send_api_versions(&peers, &address).await, Ok(1));
-    server.await.expect("the server saw what it was to see");
+    server.await.expect("the server's assertions should pass");
     assert_eq!(send_api_versions(&peers, &address).await, Err(PeerError::PeerExited));
 }
 
@@ -67,9 +67,9 @@ async fn watch_reports_exited_peer() {
     let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let (exit_tx, mut exit_rx) = mpsc::channel(64);
     let watch = peers.watch(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
-    let (stream, _) = listener.accept().await.expect("a connection that watches");
+    let (stream, _) = listener.accept().await.expect("the watch should connect");
     drop(stream);
-    let (stream, _) = listener.accept().await.expect("another one: the process is there");
+    let (stream, _) = listener.accept().await.expect("the watch should reconnect while the peer is alive");
     assert!(exit_rx.is_empty());
     drop((listener, stream));
     assert_eq!(exit_rx.recv().await, Some(true));
@@ -79,7 +79,7 @@ async fn watch_reports_exited_peer() {
     let (exit_tx, mut exit_rx) = mpsc::channel(64);
     let _watch =
         peers.watch(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
-    assert_eq!(exit_rx.recv().await, Some(false), "it may be about to listen");
+    assert_eq!(exit_rx.recv().await, Some(false), "the peer should be reported as never having listened");
 }
 
 /// A second watch, which is refused once per backoff period, serves as the clock.
@@ -107,10 +107,12 @@ async fn watch_does_not_spin_if_listener_closes_every_connection() {
 async fn request_times_out_during_handshake_without_failing_others() {
     let (listener, address) = listen().await;
     let peers: Arc<dyn PeerTransport> = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
-    let start = |timeout| peers.start_request(&address, &ApiVersionsRequest::default(), 3, timeout).expect("it fits");
+    let start = |timeout| {
+        peers.start_request(&address, &ApiVersionsRequest::default(), 3, timeout).expect("the request should encode")
+    };
     let (patient, hasty) = (start(TIMEOUT), start(Duration::from_millis(1)));
     assert_eq!(tokio::time::timeout(TIMEOUT, hasty.response(|_| ())).await, Ok(Err(PeerError::TimedOut)));
-    let (mut stream, _) = listener.accept().await.expect("a connection");
+    let (mut stream, _) = listener.accept().await.expect("a connection should arrive");
     respond(&mut stream, 2).await;
     assert_eq!(patient.response(|_| ()).await, Ok(()));
 }

@@ -2,7 +2,7 @@
 //!
 //! The keys cannot be changed afterwards. A connection is therefore closed when its client requests a key update, and
 //! before a key has encrypted more than is safe. Kafka clients then reconnect.
-#![expect(unsafe_code, reason = "socket options and a control message that rustix lacks")]
+#![expect(unsafe_code, reason = "needed for socket options and a control message that rustix lacks")]
 
 use super::ReadAheadSocket;
 use rustls::{ConnectionTrafficSecrets, ProtocolVersion, ServerConnection};
@@ -39,7 +39,7 @@ pub(super) fn try_enable(socket: &TcpStream) -> bool {
         && error.kind() != io::ErrorKind::NotConnected
     {
         WARN_ONCE.call_once(|| {
-            tracing::warn!(%error, "thalweg.ssl.kernel.enable has no effect, the node encrypts by itself: load the kernel's module with `modprobe tls`");
+            tracing::warn!(%error, "thalweg.ssl.kernel.enable has no effect; encrypting in user space. Load the kernel module with `modprobe tls`");
         });
     }
     prepared.is_ok()
@@ -59,8 +59,8 @@ impl KernelTls {
         for (direction, (sequence, secrets)) in [(libc::TLS_TX, secrets.tx), (libc::TLS_RX, secrets.rx)] {
             set_option(&socket, libc::SOL_TLS, direction, &crypto_info(version, sequence, &secrets)?).map_err(
                 |error| {
-                    let fix = "name others in ssl.cipher.suites, or set thalweg.ssl.kernel.enable=false";
-                    io::Error::new(error.kind(), format!("the kernel does not take the cipher ({error}): {fix}"))
+                    let fix = "choose other ciphers in ssl.cipher.suites, or set thalweg.ssl.kernel.enable=false";
+                    io::Error::new(error.kind(), format!("the kernel rejected the cipher ({error}): {fix}"))
                 },
             )?;
         }
@@ -113,7 +113,11 @@ fn crypto_info(version: u16, sequence: u64, secrets: &ConnectionTrafficSecrets) 
         ConnectionTrafficSecrets::Aes128Gcm { key, iv } => (libc::TLS_CIPHER_AES_GCM_128, key, iv, 4),
         ConnectionTrafficSecrets::Aes256Gcm { key, iv } => (libc::TLS_CIPHER_AES_GCM_256, key, iv, 4),
         ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv } => (libc::TLS_CIPHER_CHACHA20_POLY1305, key, iv, 0),
-        _ => return Err(io::Error::other("the kernel has no such cipher: set thalweg.ssl.kernel.enable=false")),
+        _ => {
+            return Err(io::Error::other(
+                "the kernel does not support this cipher: set thalweg.ssl.kernel.enable=false",
+            ));
+        }
     };
     let (salt, iv) = nonce.as_ref().split_at(salt_bytes);
     Ok([&version.to_ne_bytes(), &cipher.to_ne_bytes(), iv, key.as_ref(), salt, &sequence.to_be_bytes()].concat())
@@ -134,8 +138,10 @@ mod tests {
 
     #[tokio::test]
     async fn key_usage_is_limited_to_256_gib() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let socket = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("a connection");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("the listener should bind");
+        let socket = TcpStream::connect(listener.local_addr().expect("the listener should have an address"))
+            .await
+            .expect("the client should connect");
         let mut tls = KernelTls { socket, peer_certificate: None, key_bytes_left: KEY_BYTES_MAX };
         let sends = (0..1_000).take_while(|_| tls.count(1 << 30).is_ok()).count();
         assert_eq!(sends, 255);

@@ -23,7 +23,7 @@ thread_local! {
 #[derive(Debug)]
 pub struct ReadAheadSocket {
     stream: TcpStream,
-    /// Read-ahead buffer. `ahead[from..]` has not been consumed yet.
+    /// Read-ahead buffer. The bytes from the read position on have not been consumed yet.
     buffer: Vec<u8>,
     read_pos: usize,
     /// The position in the current record. Set only during a handshake that may be followed by kernel TLS.

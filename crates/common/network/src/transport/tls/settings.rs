@@ -93,7 +93,7 @@ impl TlsSettings {
             Some("requested") => ClientAuth::Requested,
             Some("required") => ClientAuth::Required,
             Some(other) => {
-                return Err(format!("ssl.client.auth is {other}: there are none, requested and required").into());
+                return Err(format!("ssl.client.auth is {other}: expected none, requested or required").into());
             }
         };
         let listed = |name: &str| -> Vec<String> {
@@ -180,7 +180,7 @@ impl TlsSettings {
 
 #[expect(
     deprecated,
-    reason = "the other provider takes longer to build than the rest of the node, and needs a C++ tree"
+    reason = "the alternative crypto provider takes longer to build than the rest of the node, and needs a C++ source tree"
 )]
 fn default_provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
@@ -195,7 +195,7 @@ fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, C
     let key_password = value("ssl.key.password").map(Secret::new);
     if let Some(key) = value("ssl.keystore.key") {
         let chain = value("ssl.keystore.certificate.chain")
-            .ok_or("ssl.keystore.certificate.chain is missing beside ssl.keystore.key")?;
+            .ok_or("ssl.keystore.key is set, but ssl.keystore.certificate.chain is missing")?;
         let source = Source::Inline(Secret::new(format!("{key}\n{chain}")));
         return Ok(Some(Store {
             config: "ssl.keystore.key",
@@ -336,9 +336,9 @@ fn system_roots() -> Result<RootCertStore, ConfigError> {
     let path = SYSTEM_CA_PATHS.iter().map(Path::new).find(|path| path.exists());
     let path =
         path.ok_or("no system CA certificates found: set ssl.truststore.location to the certificates you trust")?;
-    let bytes = std::fs::read(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
+    let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let store = KeyStore::read(&bytes, StoreKind::Pem, None, None);
-    let store = store.map_err(|reason| format!("{} cannot be read: {reason}", path.display()))?;
+    let store = store.map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
     let mut roots = RootCertStore::empty();
     // System bundles are large and may include a certificate that cannot be parsed.
     let _counts = roots.add_parsable_certificates(store.certificates.into_iter().map(CertificateDer::from));

@@ -90,7 +90,7 @@ impl BatchView<'_> {
             for position in positions.into_iter().zip(retained).filter_map(|(position, keep)| keep.then_some(position))
             {
                 let record = RecordIter::new(&self.header, &self.payload()[position..]).read();
-                rewrite.add(&record.expect("it was read before"));
+                rewrite.add(&record.expect("the record was already parsed once"));
             }
         } else {
             self.for_each_record(scratch, record_bytes_max, |record| {

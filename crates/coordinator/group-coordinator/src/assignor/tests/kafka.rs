@@ -21,13 +21,17 @@ struct Step<'a> {
 }
 
 fn topic(text: &str) -> Uuid {
-    if text.len() == 22 { text.parse().expect("an id") } else { Uuid(text.parse().expect("a small id")) }
+    if text.len() == 22 {
+        text.parse().expect("the topic ID should parse")
+    } else {
+        Uuid(text.parse().expect("the numeric topic ID should parse"))
+    }
 }
 
 fn partitions(text: &str) -> BTreeSet<i32> {
     let ranges = text.split(',').map(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        first.parse::<i32>().expect("a partition")..=last.parse().expect("a partition")
+        first.parse::<i32>().expect("the partition should parse")..=last.parse().expect("the partition should parse")
     });
     ranges.flatten().collect()
 }
@@ -42,32 +46,35 @@ fn parse_scenarios() -> Vec<Vec<Step<'static>>> {
             ["step", name, ref loose @ ..] => {
                 let location =
                     format!("scenario {}, step {}", scenarios.len() - 1, scenarios.last().map_or(0, Vec::len));
-                let topics = lines.next().expect("topics follow").split(' ').map(|word| {
-                    let (id, count) = word.split_once(':').expect("a topic and its partitions");
-                    (topic(id), count.parse().expect("a number"))
+                let topics = lines.next().expect("a line of topics should follow").split(' ').map(|word| {
+                    let (id, count) = word.split_once(':').expect("the entry should be topic:count");
+                    (topic(id), count.parse().expect("the partition count should parse"))
                 });
-                scenarios.last_mut().expect("a scenario came first").push(Step {
+                scenarios.last_mut().expect("a scenario should precede the step").push(Step {
                     location,
-                    kind: AssignorKind::from_name(name).expect("an assignor of ours"),
+                    kind: AssignorKind::from_name(name).expect("the assignor should be known"),
                     is_order_dependent: !loose.is_empty(),
                     topics: topics.collect(),
                     members: Vec::new(),
                     expected: GroupAssignment::new(),
                 });
             }
-            _ => member(scenarios.last_mut().and_then(|steps| steps.last_mut()).expect("a step came first"), &words),
+            _ => member(
+                scenarios.last_mut().and_then(|steps| steps.last_mut()).expect("a step should precede the member"),
+                &words,
+            ),
         }
     }
     scenarios
 }
 
-/// `id[<replaced] instance|- topic,.. = [topic:partitions ..]`
+/// Parses a member line of the form `id[<replaced] instance|- topic,.. = [topic:partitions ..]`.
 fn member(step: &mut Step<'static>, words: &[&'static str]) {
     let &[id, instance, topics, "=", ref expected @ ..] = words else { panic!("{}: {words:?}", step.location) };
     let (id, replaced) = id.split_once('<').map_or((id, None), |(id, old)| (id, Some(old)));
-    let topic_id = |text: &str| step.topics[text.parse::<usize>().expect("a place")].0;
+    let topic_id = |text: &str| step.topics[text.parse::<usize>().expect("the topic index should parse")].0;
     let expected = expected.iter().map(|word| {
-        let (at, list) = word.split_once(':').expect("a topic and partitions");
+        let (at, list) = word.split_once(':').expect("the entry should be topic:partitions");
         (topic_id(at), partitions(list))
     });
     step.expected.insert(id.to_owned(), expected.collect());
@@ -125,5 +132,5 @@ fn assignments_match_kafka_assignors() {
             before = step.expected;
         }
     }
-    assert!(exact > 1_000 && loose > 50, "{exact} exact, {loose} loose: the file holds fewer steps than it should");
+    assert!(exact > 1_000 && loose > 50, "too few steps in the file: {exact} exact, {loose} order-dependent");
 }

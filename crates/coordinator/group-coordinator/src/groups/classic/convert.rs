@@ -4,10 +4,10 @@
 use super::errors::{join_error, sync_error};
 use super::rebalance::prepare_rebalance;
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State, StepContext};
-use crate::consumer_protocol;
 use crate::groups::consumer::{self, ConsumerGroup};
 use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
+use protocol::consumer_protocol;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::wire::{DecodeError, EncodeError};
 use std::borrow::Cow;

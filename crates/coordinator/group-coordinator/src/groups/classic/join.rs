@@ -189,7 +189,7 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, jo
     let message = match group.state {
         State::PreparingRebalance => "is joining".to_owned(),
         State::CompletingRebalance if !has_same => "changed its supported protocols".to_owned(),
-        State::Stable if group.is_leader(id) => "is the group leader and joined again".to_owned(),
+        State::Stable if group.is_leader(id) => "is the group leader and rejoined".to_owned(),
         State::Stable if !has_same => "changed its supported protocols".to_owned(),
         State::CompletingRebalance | State::Stable => {
             // The member missed its JoinGroup response or rejoined unchanged. Respond with the current generation.
@@ -202,7 +202,7 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, jo
         }
         State::Empty => return join.reject(step, ErrorCode::UnknownMemberId, id),
     };
-    let reason = format!("{id} {message}; its reason: {}", join.reason);
+    let reason = format!("{id} {message}; client reason: {}", join.reason);
     update_member(group, step, &join, id);
     prepare_rebalance_or_complete_join(group, step, reason);
 }
@@ -230,8 +230,8 @@ fn add_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'
         group.protocol_type = Some(join.protocol_type.to_owned());
     }
     let reason = match join.instance_id {
-        Some(instance) => format!("{id} (instance {instance}) joins as a new member; its reason: {}", join.reason),
-        None => format!("{id} joins as a new member; its reason: {}", join.reason),
+        Some(instance) => format!("{id} (instance {instance}) joined as a new member; client reason: {}", join.reason),
+        None => format!("{id} joined as a new member; client reason: {}", join.reason),
     };
     group.insert_member(id, member);
     prepare_rebalance_or_complete_join(group, step, reason);
@@ -264,20 +264,20 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, j
     let instance = join.instance_id.unwrap_or_default();
     match group.state {
         State::Stable if group.select_protocol() == group.protocol && group.fits_in_record(&step.id) => {
-            let event = format!("static member {instance} came back as {new}; {old} is fenced, nothing else changes");
+            let event = format!("static member {instance} rejoined as {new} without a rebalance; {old} is fenced");
             step.history.record_standalone_event(&step.id, step.now, event, group.generation, group.members.len());
             respond_to_replaced(group, step, &join, new, &was_leader);
         }
         State::Stable => {
             let reason = format!(
-                "static member {instance} came back as {new} with other protocols; its reason: {}",
+                "static member {instance} rejoined as {new} with different protocols; client reason: {}",
                 join.reason
             );
             prepare_rebalance_or_complete_join(group, step, reason);
         }
         State::CompletingRebalance => {
             // The leader may be computing an assignment for the old member ID.
-            let reason = format!("static member {instance} came back as {new}; its reason: {}", join.reason);
+            let reason = format!("static member {instance} rejoined as {new}; client reason: {}", join.reason);
             prepare_rebalance(group, step, reason);
         }
         State::PreparingRebalance | State::Empty => try_complete_join(group, step),

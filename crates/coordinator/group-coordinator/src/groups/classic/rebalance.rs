@@ -98,7 +98,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>
         .collect();
     for id in late {
         group.remove_member(&id);
-        step.history(format!("{id} was removed: it did not join in time"));
+        step.history(format!("{id} was removed: it did not rejoin in time"));
     }
     if !group.members.is_empty() && !elect_leader(group, step) {
         // Only static members that have not rejoined remain. Wait for them until their sessions expire.
@@ -131,7 +131,7 @@ fn elect_leader(group: &mut ClassicGroup, step: &mut StepContext<'_>) -> bool {
     }
     let joined = group.members.iter().find(|(_, member)| member.awaiting_join.is_some()).map(|(id, _)| id.clone());
     let Some(joined) = joined else { return false };
-    step.history(format!("{joined} is the new leader: the previous leader did not join"));
+    step.history(format!("{joined} is the new leader: the previous leader did not rejoin"));
     group.leader = Some(joined);
     true
 }

@@ -104,7 +104,7 @@ fn reject_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
             group.renew_session(step, &id);
         }
     }
-    let reason = "what the members said and the leader assigned is too much for a record";
+    let reason = "the member metadata and assignment are too large to fit in a record";
     prepare_rebalance(group, step, reason.to_owned());
 }
 

@@ -13,7 +13,7 @@ fn no_delay_settings() -> Settings {
 fn group(world: &Harness) -> &ClassicGroup {
     match world.shard.machine().group("g") {
         Some(Group::Classic(group)) => group,
-        other => panic!("no classic group: {other:?}"),
+        other => panic!("expected a classic group, got {other:?}"),
     }
 }
 
@@ -45,7 +45,7 @@ fn new_member_must_rejoin_with_assigned_id_kip_394() {
     assert!(id.starts_with("client-") && id.len() == "client-".len() + 36, "{id}");
     let joined = world.join_response(ticket);
     assert_eq!((joined.generation_id, &*joined.leader), (1, id.as_str()));
-    assert_eq!(joined.members.len(), 1, "the leader is told of everybody");
+    assert_eq!(joined.members.len(), 1, "the leader should receive all members");
     assert_eq!(joined.protocol_name.as_deref(), Some("range"));
     assert_eq!(group(&world).state(), State::CompletingRebalance);
 }
@@ -78,7 +78,7 @@ fn new_members_extend_initial_rebalance_delay_kip_134() {
     assert!(world.is_pending(first));
     let (_, second) = world.join_new(&join_request(""));
     world.advance_ms(2_999);
-    assert!(world.is_pending(first), "the second member drew it out by another delay");
+    assert!(world.is_pending(first), "the second member should extend the initial delay");
     world.advance_ms(2);
     assert_eq!((world.join_response(first).generation_id, world.join_response(second).generation_id), (1, 1));
 }
@@ -106,10 +106,12 @@ fn followers_receive_the_leaders_assignment() {
     assert_eq!(
         world.sync_response(again),
         (ErrorCode::None, ids[1].clone().into_bytes()),
-        "a stable group answers at once"
+        "a stable group should respond immediately"
     );
     let record = world.log.last().cloned();
-    let Some(Record::Classic(_, Some(value))) = record else { panic!("the assignment is in the log: {record:?}") };
+    let Some(Record::Classic(_, Some(value))) = record else {
+        panic!("expected the assignment in the log, got {record:?}")
+    };
     assert_eq!((value.generation, value.members.len()), (3, 3));
 }
 
@@ -151,10 +153,10 @@ fn pending_join_keeps_member_alive() {
     let (ids, _) = stable(&mut world, 2);
     let waiting = world.join(&TestJoin { session_ms: 6_000, ..join_request(&ids[0]) });
     world.advance_ms(9_000);
-    assert!(world.is_pending(waiting), "the other member's session of 10 s goes on");
+    assert!(world.is_pending(waiting), "the other member's 10 s session should still be active");
     world.advance_ms(60_000);
     let joined = world.join_response(waiting);
-    assert_eq!((joined.error_code, joined.members.len()), (0, 1), "the one that did not join is out");
+    assert_eq!((joined.error_code, joined.members.len()), (0, 1), "the member that did not rejoin should be removed");
 }
 
 #[test]
@@ -196,7 +198,11 @@ fn stale_generation_is_rejected_in_sync_and_commit() {
     assert_eq!(world.sync_response(stale).0, ErrorCode::IllegalGeneration);
     assert_eq!(world.commit_offset(&ids[0], generation - 1, 0, 5), ErrorCode::IllegalGeneration);
     assert_eq!(world.commit_offset("stranger", generation, 0, 5), ErrorCode::UnknownMemberId);
-    assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::UnknownMemberId, "the group has members");
+    assert_eq!(
+        world.commit_offset("", -1, 0, 5),
+        ErrorCode::UnknownMemberId,
+        "a non-member should not commit while the group has members"
+    );
     assert_eq!(world.commit_offset(&ids[0], generation, 0, 5), ErrorCode::None);
     assert_eq!(world.commit_offset(&ids[0], generation - 1, 0, 3), ErrorCode::IllegalGeneration);
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5), "unchanged");
@@ -247,7 +253,11 @@ fn commit_is_allowed_in_join_phase_but_not_sync_phase() {
     let (ids, generation) = stable(&mut world, 2);
     let first = world.join(&join_request(&ids[0]));
     assert_eq!(group(&world).state(), State::PreparingRebalance);
-    assert_eq!(world.commit_offset(&ids[1], generation, 0, 5), ErrorCode::None, "before it gives its partitions up");
+    assert_eq!(
+        world.commit_offset(&ids[1], generation, 0, 5),
+        ErrorCode::None,
+        "a member should be able to commit before revoking its partitions"
+    );
     let second = world.join(&join_request(&ids[1]));
     let next = world.join_response(first).generation_id;
     drop(world.join_response(second));
@@ -263,7 +273,11 @@ fn leave_triggers_rebalance_and_last_leave_empties_group() {
     assert_eq!(world.leave(&[(&ids[1], None)]), [ErrorCode::None]);
     assert_eq!(group(&world).state(), State::Empty);
     assert!(matches!(world.log.last(), Some(Record::Classic(_, Some(value))) if value.members.is_empty()));
-    assert_eq!(world.commit_offset("", -1, 0, 1), ErrorCode::None, "an empty group takes offsets of an operator");
+    assert_eq!(
+        world.commit_offset("", -1, 0, 1),
+        ErrorCode::None,
+        "an empty group should accept an admin client's commit"
+    );
 }
 
 #[test]
@@ -288,7 +302,7 @@ fn static_member_rejoins_without_rebalance_kip_345_kip_814() {
     assert_eq!(world.heartbeat(&id, None, 1), ErrorCode::UnknownMemberId);
     assert_eq!(world.heartbeat(&new_id, Some("i1"), 1), ErrorCode::None);
     world.reload();
-    assert_eq!(world.heartbeat(&new_id, Some("i1"), 1), ErrorCode::None, "the new id is in the log");
+    assert_eq!(world.heartbeat(&new_id, Some("i1"), 1), ErrorCode::None, "the new member ID should be in the log");
 }
 
 #[test]
@@ -370,7 +384,7 @@ fn static_member_session_restarts_after_long_sync_wait() {
     assert_eq!(world.leave(&[("", Some("a"))]), [ErrorCode::None]);
     assert_eq!(world.sync_response(waits).0, ErrorCode::RebalanceInProgress);
     world.advance_ms(10_000);
-    assert_eq!(group(&world).state(), State::Empty, "nobody is left");
+    assert_eq!(group(&world).state(), State::Empty, "all members should be removed");
 }
 
 /// Regression test: repeatedly waiting with a zero timeout kept the coordinator thread busy forever.
@@ -407,7 +421,7 @@ fn overdue_deadlines_are_processed_in_order() {
     world.commit();
     let joined = world.join_response(ticket);
     let members: Vec<&str> = joined.members.iter().map(|member| &*member.member_id).collect();
-    assert_eq!((&*joined.leader, members), (id.as_str(), vec![id.as_str()]), "the silent one is out");
+    assert_eq!((&*joined.leader, members), (id.as_str(), vec![id.as_str()]), "the timed-out member should be removed");
 }
 
 #[test]
@@ -420,7 +434,11 @@ fn static_member_protocol_change_triggers_rebalance() {
     let other =
         TestJoin { instance: Some("i1"), protocols: vec![("range", b""), ("sticky", b"s")], ..join_request("") };
     let again = world.join(&other);
-    assert_eq!(world.join_response(again).generation_id, 1, "range is still what everybody supports first");
+    assert_eq!(
+        world.join_response(again).generation_id,
+        1,
+        "range should remain the selected protocol, without a rebalance"
+    );
     let other =
         TestJoin { instance: Some("i1"), protocols: vec![("sticky", b"s"), ("range", b"")], ..join_request("") };
     let again = world.join(&other);
@@ -504,7 +522,7 @@ fn full_group_rejects_new_members() {
     let (ids, generation) = stable(&mut world, 2);
     let third = world.join(&join_request(""));
     assert_eq!(code(world.join_response(third).error_code), ErrorCode::GroupMaxSizeReached);
-    assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None, "and is not disturbed");
+    assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None, "the existing member should be unaffected");
 }
 
 #[test]
@@ -548,7 +566,11 @@ fn group_survives_coordinator_failover_r41() {
     }
     assert_eq!(world.commit_offset(&ids[1], generation, 4, 45), ErrorCode::None);
     world.advance_ms(10_000);
-    assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::UnknownMemberId, "sessions began with the load");
+    assert_eq!(
+        world.heartbeat(&ids[0], None, generation),
+        ErrorCode::UnknownMemberId,
+        "sessions should start when the group is loaded"
+    );
 }
 
 #[test]
@@ -564,7 +586,7 @@ fn rebalance_history_records_joins_and_leaves() {
         .flat_map(|rebalance| rebalance.events.iter().map(|event| event.description.clone()))
         .collect();
     assert!(
-        events.iter().any(|message| message.starts_with(&ids[1]) && message.contains("joins as a new member")),
+        events.iter().any(|message| message.starts_with(&ids[1]) && message.contains("joined as a new member")),
         "{events:?}"
     );
     assert!(events.iter().any(|message| message.starts_with("left: ") && message.contains(&ids[0])), "{events:?}");
@@ -597,11 +619,11 @@ fn rebalance_history_records_partition_moves() {
     world.leave(&[(&ids[1], None)]);
     again(&mut world, &[&ids[0]], &[&[1, 2]]);
     let history = world.shard.machine().history();
-    let moves = &history.rebalances("g").last().expect("a rebalance").moves;
+    let moves = &history.rebalances("g").last().expect("a rebalance should be recorded").moves;
     let events: Vec<(i32, Option<&str>, Option<&str>)> =
         moves.iter().map(|one| (one.partition, one.from.as_deref(), one.to.as_deref())).collect();
     assert_eq!(events, [(0, Some(ids[0].as_str()), None), (2, Some(ids[1].as_str()), Some(ids[0].as_str()))]);
-    let json = String::from_utf8(history.json("g")).expect("JSON is text");
+    let json = String::from_utf8(history.json("g")).expect("the JSON should be valid UTF-8");
     assert!(json.starts_with('[') && json.contains(r#""partition":2"#) && json.contains("left: "), "{json}");
 }
 
@@ -618,11 +640,11 @@ fn rebalance_history_records_static_member_rejoin() {
     let new = world.join_response(join).member_id.to_string();
     assert_ne!(new, old);
     let history = world.shard.machine().history();
-    let last = history.rebalances("g").last().expect("it is noted");
+    let last = history.rebalances("g").last().expect("the rebalance should be recorded");
     assert_eq!((last.is_rebalance, last.generation, last.members), (false, generation, 1));
     assert!(last.events[0].description.contains(&format!("{old} is fenced")), "{last:?}");
     // The partition does not move; only its owner's member ID changes.
     world.leave(&[(&new, Some("i"))]);
-    let last = world.shard.machine().history().rebalances("g").last().cloned().expect("a rebalance");
+    let last = world.shard.machine().history().rebalances("g").last().cloned().expect("a rebalance should be recorded");
     assert_eq!(last.moves.iter().map(|one| one.from.as_deref()).collect::<Vec<_>>(), [Some(new.as_str())]);
 }

@@ -17,7 +17,8 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
         step.history.assigned(&step.id, group.owners());
     }
     if ids.len() > step.settings.classic_size_max {
-        let reason = format!("loaded with {} members, {} are allowed", ids.len(), step.settings.classic_size_max);
+        let reason =
+            format!("loaded with {} members, but the maximum is {}", ids.len(), step.settings.classic_size_max);
         prepare_rebalance(group, step, reason);
     }
 }

@@ -13,9 +13,10 @@ use crate::groups::{Group, Groups, Reply, RequestContext, classic};
 use crate::membership::unknown_member;
 use crate::record::RECORD_BYTES_MAX;
 use crate::settings::MigrationPolicy;
-use crate::{Settings, consumer_protocol, error_from_code};
+use crate::{Settings, error_from_code};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
+use protocol::consumer_protocol;
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::JoinGroupRequest;
@@ -135,8 +136,8 @@ fn try_join(
         // partitions.
         let mut others = group.members().iter().filter(|(other, _)| *other != member_id);
         let is_rebalancing = others.any(|(_, other)| !other.is_reconciled_to(group.target_epoch()));
-        let reason = (is_stale || is_rebalancing)
-            .then(|| format!("{member_id} took the place of the last member of the consumer protocol"));
+        let reason =
+            (is_stale || is_rebalancing).then(|| format!("{member_id} replaced the last consumer protocol member"));
         leave::downgrade(groups, id, cx.now, &BTreeSet::new(), reason, effects)?;
     }
     Ok(JoinGroupResponse {

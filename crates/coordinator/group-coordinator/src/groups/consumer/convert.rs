@@ -4,12 +4,12 @@
 
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions, TopicHashes, records};
 use crate::assignor::TopicPartitions;
-use crate::consumer_protocol;
 use crate::groups::classic;
 use crate::groups::classic::ClassicGroup;
 use crate::record::{RECORD_BYTES_MAX, Record};
 use crate::settings::Settings;
 use metadata::MetadataImage;
+use protocol::consumer_protocol;
 use protocol::messages::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -60,7 +60,7 @@ pub(super) fn build_upgraded_group(
     upgraded.set_epoch(group.generation(), hash);
     upgraded.set_target_epoch(group.generation(), 0);
     if upgraded.creation(id).iter().any(|record| record.encoded_len() > RECORD_BYTES_MAX) {
-        return reject("what a member says of itself is too much for a record");
+        return reject("a member's metadata is too large to fit in a record");
     }
     Ok(upgraded)
 }
@@ -175,7 +175,7 @@ pub(super) fn build_downgraded_group(
     };
     let classic = ClassicGroup::from_consumer_group(group, leaving, image, now).map_err(|error| reject(&error))?;
     if classic.record(id).encoded_len() > RECORD_BYTES_MAX {
-        return Err(reject(&"its members say too much for a record"));
+        return Err(reject(&"the members' metadata is too large to fit in a record"));
     }
     Ok(classic)
 }

@@ -175,7 +175,7 @@ pub(super) fn replace_static_member(
     let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
     let had = group.target_assignments.get(old).cloned().unwrap_or_default();
     let instance = member.instance_id.as_deref().unwrap_or_default();
-    step.rebalance_history(format!("static member {instance} came back as {new}; {old} is fenced"));
+    step.rebalance_history(format!("static member {instance} rejoined as {new}; {old} is fenced"));
     step.rebalance_history.rename_member(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records: [Record; 6] = [
@@ -286,7 +286,7 @@ pub(super) fn update_subscription(
 fn record_member_event(step: &mut StepContext<'_>, id: &str, known: Option<&Member>, updated: &Member) {
     let instance = updated.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
     match known {
-        None => step.rebalance_history(format!("{id}{instance} joins as a new member")),
+        None => step.rebalance_history(format!("{id}{instance} joined as a new member")),
         Some(known) if known.topics != updated.topics || known.regex() != updated.regex() => {
             step.rebalance_history(format!("{id}{instance} changed its subscription"));
         }

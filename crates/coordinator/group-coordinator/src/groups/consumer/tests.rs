@@ -28,7 +28,7 @@ fn new_harness(settings: Settings) -> Harness {
 fn group(world: &Harness) -> &ConsumerGroup {
     match world.shard.machine().group("g") {
         Some(Group::Consumer(group, _)) => group,
-        other => panic!("no consumer group: {other:?}"),
+        other => panic!("expected a consumer group, got {other:?}"),
     }
 }
 
@@ -115,7 +115,7 @@ fn record_types_since(world: &Harness, mark: usize) -> String {
                 "-offset"
             }
         }
-        other => panic!("not of these groups: {other:?}"),
+        other => panic!("not a consumer group record: {other:?}"),
     };
     world.log[mark..].iter().map(kind).collect::<Vec<_>>().join(" ")
 }
@@ -124,9 +124,13 @@ fn record_types_since(world: &Harness, mark: usize) -> String {
 fn setup_two_members(world: &mut Harness) -> i32 {
     heartbeat_ok(world, &join_heartbeat("a"));
     let joined = heartbeat_ok(world, &join_heartbeat("b"));
-    assert_eq!((joined.member_epoch, assigned_partitions(&joined)), (3, Some(vec![])), "b waits for what a has");
+    assert_eq!(
+        (joined.member_epoch, assigned_partitions(&joined)),
+        (3, Some(vec![])),
+        "b should wait for a's partitions"
+    );
     let must = heartbeat_ok(world, &plain_heartbeat("a", 2));
-    let retained = assigned_partitions(&must).expect("a is told to give up");
+    let retained = assigned_partitions(&must).expect("a should be told to revoke partitions");
     assert_eq!((must.member_epoch, retained.len()), (2, 3));
     let moved = heartbeat_ok(world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(moved.member_epoch, 3);
@@ -140,16 +144,24 @@ fn setup_two_members(world: &mut Harness) -> i32 {
 fn first_member_gets_all_partitions_in_one_heartbeat() {
     let mut world = new_harness(no_delay_settings());
     let joined = heartbeat_ok(&mut world, &join_heartbeat("a"));
-    assert_eq!((joined.member_id.as_deref(), joined.member_epoch), (Some("a"), 2), "a group begins with epoch 1");
+    assert_eq!((joined.member_id.as_deref(), joined.member_epoch), (Some("a"), 2), "a group should start at epoch 1");
     assert_eq!(assigned_partitions(&joined), Some(vec![0, 1, 2, 3, 4, 5]));
     assert_eq!(joined.heartbeat_interval_ms, 5_000);
     assert_eq!(record_types_since(&world, 0), "member epoch its-target target current");
     assert_eq!(group(&world).state(), State::Stable);
     let again = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
-    assert_eq!((again.member_epoch, assigned_partitions(&again)), (2, None), "nothing new is told");
-    assert_eq!(world.log.len(), 5, "and nothing written");
+    assert_eq!(
+        (again.member_epoch, assigned_partitions(&again)),
+        (2, None),
+        "an unchanged assignment should not be resent"
+    );
+    assert_eq!(world.log.len(), 5, "no records should be written");
     let full = heartbeat_ok(&mut world, &TestHeartbeat { epoch: 2, owned: has(&[0]), ..join_heartbeat("a") });
-    assert_eq!(assigned_partitions(&full), Some(vec![0, 1, 2, 3, 4, 5]), "who says everything is told everything");
+    assert_eq!(
+        assigned_partitions(&full),
+        Some(vec![0, 1, 2, 3, 4, 5]),
+        "a full request should get the full assignment"
+    );
 }
 
 #[test]
@@ -163,19 +175,24 @@ fn partitions_move_only_after_revocation() {
     assert_eq!((state(&world, "a"), state(&world, "b")), (MemberState::Stable, MemberState::UnreleasedPartitions));
     assert_eq!(group(&world).state(), State::Reconciling);
     let a = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
-    let retained = assigned_partitions(&a).expect("it is told what to keep");
+    let retained = assigned_partitions(&a).expect("the response should list the partitions to keep");
     assert_eq!(
         (a.member_epoch, state(&world, "a")),
         (2, MemberState::UnrevokedPartitions),
-        "its epoch stays until then"
+        "the epoch should not advance until the partitions are revoked"
     );
     let still = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..plain_heartbeat("a", 2) });
-    assert_eq!((still.member_epoch, assigned_partitions(&still)), (2, None), "it has not given them up");
+    assert_eq!(
+        (still.member_epoch, assigned_partitions(&still)),
+        (2, None),
+        "the member should not advance while it still owns the partitions"
+    );
     let waiting = heartbeat_ok(&mut world, &plain_heartbeat("b", 3));
     assert_eq!(assigned_partitions(&waiting), None);
     let done = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!((done.member_epoch, state(&world, "a")), (3, MemberState::Stable));
-    let got = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3))).expect("they are free");
+    let got = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3)))
+        .expect("the partitions should be released");
     assert_eq!(got.len(), 3);
     assert!(retained.iter().all(|partition| !got.contains(partition)));
     assert_eq!(group(&world).state(), State::Stable);
@@ -197,7 +214,7 @@ fn leaving_members_partitions_are_reassigned() {
     assert_eq!(group(&world).state(), State::Empty);
     assert!(
         record_types_since(&world, mark).ends_with("-current -its-target -member epoch target"),
-        "an empty group has its target"
+        "the empty group's target should be written"
     );
     assert_eq!((group(&world).epoch(), group(&world).target_epoch()), (epoch + 2, epoch + 2));
 }
@@ -229,7 +246,11 @@ fn member_that_does_not_revoke_in_time_is_fenced() {
         heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     }
     world.advance_ms(1_000);
-    assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["b"], "heartbeats alone do not help it");
+    assert_eq!(
+        group(&world).members().keys().collect::<Vec<_>>(),
+        ["b"],
+        "heartbeats should not extend the revocation deadline"
+    );
     assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3))).map(|all| all.len()), Some(6));
 }
 
@@ -238,7 +259,8 @@ fn member_that_revokes_in_time_stays() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
     heartbeat_ok(&mut world, &join_heartbeat("b"));
-    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2))).expect("what to keep");
+    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2)))
+        .expect("the response should list the partitions to keep");
     world.advance_ms(9_999);
     heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
     world.advance_ms(20_000);
@@ -254,11 +276,15 @@ fn wrong_member_epoch_is_fenced() {
     assert_eq!(
         error_of(&mut world, &plain_heartbeat("a", epoch - 1)),
         ErrorCode::FencedMemberEpoch,
-        "it says nothing of what it has"
+        "the previous epoch should be fenced if no owned partitions are reported"
     );
     let retained: Vec<i32> = group(&world).members()["a"].assigned[&TOPIC_T].keys().copied().collect();
     let lost_response = TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", epoch - 1) };
-    assert_eq!(heartbeat_ok(&mut world, &lost_response).member_epoch, epoch, "the answer with the new epoch was lost");
+    assert_eq!(
+        heartbeat_ok(&mut world, &lost_response).member_epoch,
+        epoch,
+        "the previous epoch should be accepted after a lost response"
+    );
     let too_much = TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..plain_heartbeat("a", epoch - 1) };
     assert_eq!(error_of(&mut world, &too_much), ErrorCode::FencedMemberEpoch);
     assert_eq!(error_of(&mut world, &plain_heartbeat("stranger", epoch)), ErrorCode::UnknownMemberId);
@@ -275,24 +301,38 @@ fn wrong_member_epoch_is_fenced() {
 fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
     let mut world = new_harness(no_delay_settings());
     let epoch = setup_two_members(&mut world);
-    let of_a = *group(&world).members()["a"].assigned[&TOPIC_T].keys().next().expect("it has three");
-    let of_b = *group(&world).members()["b"].assigned[&TOPIC_T].keys().next().expect("it has three");
+    let of_a =
+        *group(&world).members()["a"].assigned[&TOPIC_T].keys().next().expect("the member should own partitions");
+    let of_b =
+        *group(&world).members()["b"].assigned[&TOPIC_T].keys().next().expect("the member should own partitions");
     assert_eq!(world.commit_offset("a", epoch, of_a, 5), ErrorCode::None);
-    assert_eq!(world.commit_offset("a", epoch, of_b, 5), ErrorCode::None, "a current epoch may commit anything");
+    assert_eq!(
+        world.commit_offset("a", epoch, of_b, 5),
+        ErrorCode::None,
+        "a member with the current epoch should be able to commit any partition"
+    );
     assert_eq!(world.commit_offset("a", epoch + 1, of_a, 6), ErrorCode::StaleMemberEpoch);
     // The member has owned the partition since epoch 2 and has since received epoch 3.
     assert_eq!(world.commit_offset("a", epoch - 1, of_a, 7), ErrorCode::None);
     assert_eq!(world.commit_offset("a", 1, of_a, 8), ErrorCode::StaleMemberEpoch);
-    assert_eq!(world.commit_offset("a", epoch - 1, of_b, 9), ErrorCode::StaleMemberEpoch, "b has it");
+    assert_eq!(
+        world.commit_offset("a", epoch - 1, of_b, 9),
+        ErrorCode::StaleMemberEpoch,
+        "a stale commit for b's partition should be rejected"
+    );
     assert_eq!(world.commit_offset("stranger", epoch, of_a, 9), ErrorCode::UnknownMemberId);
-    assert_eq!(world.commit_offset("", -1, of_a, 9), ErrorCode::UnknownMemberId, "the group has members");
+    assert_eq!(
+        world.commit_offset("", -1, of_a, 9),
+        ErrorCode::UnknownMemberId,
+        "a non-member should not commit while the group has members"
+    );
     let offset =
         |world: &Harness, entry| world.shard.machine().offsets().get("g", "t", entry).map(|known| known.offset);
     assert_eq!((offset(&world, of_a), offset(&world, of_b)), (Some(7), Some(5)));
     assert_eq!(world.fetch_offsets(Some("a"), epoch), ErrorCode::None);
     assert_eq!(world.fetch_offsets(Some("a"), epoch - 1), ErrorCode::StaleMemberEpoch);
     assert_eq!(world.fetch_offsets(Some("stranger"), epoch), ErrorCode::UnknownMemberId);
-    assert_eq!(world.fetch_offsets(None, -1), ErrorCode::None, "an operator");
+    assert_eq!(world.fetch_offsets(None, -1), ErrorCode::None, "an admin client should be able to fetch offsets");
 }
 
 #[test]
@@ -300,8 +340,9 @@ fn partition_can_be_committed_until_it_is_revoked() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &join_heartbeat("a"));
     heartbeat_ok(&mut world, &join_heartbeat("b"));
-    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2))).expect("what to keep");
-    let assigned = (0..6).find(|partition| !retained.contains(partition)).expect("three of them");
+    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2)))
+        .expect("the response should list the partitions to keep");
+    let assigned = (0..6).find(|partition| !retained.contains(partition)).expect("some partitions should be revoked");
     assert_eq!(world.commit_offset("a", 2, assigned, 5), ErrorCode::None);
     heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(world.commit_offset("a", 2, assigned, 6), ErrorCode::StaleMemberEpoch);
@@ -324,7 +365,7 @@ fn static_member_regains_assignment_after_temporary_leave() {
         &mut world,
         &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", 2) },
     ))
-    .expect("what to keep");
+    .expect("the response should list the partitions to keep");
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), owned: has(&retained), ..plain_heartbeat("a", 2) });
     heartbeat_ok(&mut world, &plain_heartbeat("b", b));
     let mark = world.log.len();
@@ -334,7 +375,7 @@ fn static_member_regains_assignment_after_temporary_leave() {
     assert_eq!(
         assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", b))),
         None,
-        "nobody gets its partitions"
+        "the static member's partitions should not be reassigned"
     );
     assert_eq!(world.commit_offset("a", b, retained[0], 5), ErrorCode::StaleMemberEpoch);
     let mark = world.log.len();
@@ -346,7 +387,7 @@ fn static_member_regains_assignment_after_temporary_leave() {
         ErrorCode::FencedInstanceId
     );
     assert_eq!(code(world.consumer_heartbeat(&plain_heartbeat("a", b))), ErrorCode::UnknownMemberId);
-    assert_eq!(group(&world).epoch(), b, "no rebalance");
+    assert_eq!(group(&world).epoch(), b, "there should be no rebalance");
     assert_eq!(world.commit_offset("a2", b, retained[0], 6), ErrorCode::None);
 }
 
@@ -381,7 +422,11 @@ fn metadata_hash_detects_new_topics_and_partitions() {
     let both = TestHeartbeat { topics: Some(vec!["t", "later"]), ..join_heartbeat("a") };
     assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &both)).map(|all| all.len()), Some(6));
     world.publish_metadata(|image| add_topic(image, Uuid(9), "elsewhere", &[vec![1]]), &[Uuid(9)]);
-    assert_eq!(heartbeat_ok(&mut world, &plain_heartbeat("a", 2)).member_epoch, 2, "it does not read that one");
+    assert_eq!(
+        heartbeat_ok(&mut world, &plain_heartbeat("a", 2)).member_epoch,
+        2,
+        "an unsubscribed topic should not bump the epoch"
+    );
     world.publish_metadata(|image| add_topic(image, Uuid(8), "later", &[vec![1], vec![1]]), &[Uuid(8)]);
     let mark = world.log.len();
     let more = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
@@ -424,7 +469,11 @@ fn subscription_change_revokes_old_partitions() {
     heartbeat_ok(&mut world, &join_heartbeat("a"));
     let mark = world.log.len();
     let other = heartbeat_ok(&mut world, &TestHeartbeat { topics: Some(vec!["u"]), ..plain_heartbeat("a", 2) });
-    assert_eq!((other.member_epoch, assigned_partitions(&other)), (2, Some(vec![])), "it has to give up first");
+    assert_eq!(
+        (other.member_epoch, assigned_partitions(&other)),
+        (2, Some(vec![])),
+        "the member should revoke its partitions first"
+    );
     assert_eq!(record_types_since(&world, mark), "member epoch its-target target current");
     let done = heartbeat_ok(&mut world, &TestHeartbeat { owned: Some(vec![]), ..plain_heartbeat("a", 2) });
     assert_eq!((done.member_epoch, done.assignment.map_or(0, |all| all.topic_partitions.len())), (3, 1));
@@ -470,12 +519,12 @@ fn members_select_the_server_assignor() {
     heartbeat_ok(&mut world, &range);
     assert_eq!(world.describe_consumer("g").assignor_name, "range");
     let other = world.consumer_heartbeat(&TestHeartbeat { assignor: Some("mine"), ..join_heartbeat("b") });
-    let error = other.expect_err("there is no such assignor");
+    let error = other.expect_err("an unknown assignor should be rejected");
     assert_eq!(error.code, ErrorCode::UnsupportedAssignor);
     assert_eq!(error.message, "ServerAssignor mine is not supported. Supported assignors: uniform, range.");
     let epoch = group(&world).epoch();
     heartbeat_ok(&mut world, &TestHeartbeat { assignor: Some("uniform"), ..plain_heartbeat("a", 2) });
-    assert_eq!(group(&world).epoch(), epoch + 1, "another assignor assigns anew");
+    assert_eq!(group(&world).epoch(), epoch + 1, "changing the assignor should bump the epoch");
 }
 
 #[test]
@@ -540,7 +589,11 @@ fn invalid_heartbeats_are_rejected_without_side_effects() {
     assert_eq!(error_of(&mut world, plain_heartbeat("a", LEAVE)), ErrorCode::GroupIdNotFound);
     assert!(world.log.is_empty() && world.shard.machine().group("g").is_none());
     let assigned = heartbeat_ok(&mut world, &TestHeartbeat { version: 0, ..join_heartbeat("") });
-    assert_eq!(assigned.member_id.map(|id| id.len()), Some(22), "version 0 lets the coordinator make the id");
+    assert_eq!(
+        assigned.member_id.map(|id| id.len()),
+        Some(22),
+        "in version 0 the coordinator should generate the member ID"
+    );
 }
 
 #[test]
@@ -548,15 +601,16 @@ fn group_survives_coordinator_failover_r41() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
     heartbeat_ok(&mut world, &join_heartbeat("b"));
-    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2))).expect("what to keep");
+    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2)))
+        .expect("the response should list the partitions to keep");
     let before = group(&world).clone();
     world.reload();
-    assert_eq!(group(&world), &before, "the log says all of it, in the middle of a reconciliation");
+    assert_eq!(group(&world), &before, "reloading during a reconciliation should restore the same state");
     let moved = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(moved.member_epoch, 3);
     assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3))).map(|got| got.len()), Some(3));
     world.advance_ms(44_999);
-    assert_eq!(group(&world).members().len(), 2, "sessions begin with the load");
+    assert_eq!(group(&world).members().len(), 2, "sessions should start when the group is loaded");
     world.advance_ms(1);
     assert!(group(&world).is_empty());
 }
@@ -620,7 +674,10 @@ fn offsets_expire_only_after_group_is_empty_kip_211() {
     }
     world.shard.run_operation(|groups, effects| groups.expire_offsets(world.now, effects));
     world.commit();
-    assert!(world.shard.machine().offsets().get("g", "t", 0).is_some(), "a reads the topic");
+    assert!(
+        world.shard.machine().offsets().get("g", "t", 0).is_some(),
+        "the offset should be kept while a subscribes to the topic"
+    );
     heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
     let mark = world.log.len();
     world.shard.run_operation(|groups, effects| groups.expire_offsets(world.now, effects));
@@ -660,9 +717,9 @@ fn group_configs_apply_within_broker_bounds() {
     assert_eq!(
         heartbeat_ok(&mut world, &plain_heartbeat("a", 2)).heartbeat_interval_ms,
         15_000,
-        "the most that the broker allows"
+        "the interval should be capped at the broker's maximum"
     );
-    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 3, "no interval keeps it waiting");
+    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 3, "the assignment should not be delayed");
     world.advance_ms(49_999);
     assert_eq!(group(&world).members().len(), 2);
     world.advance_ms(1);
@@ -675,7 +732,11 @@ fn target_with_future_timestamp_is_replaced_immediately() {
     let mut world = new_harness(Settings::default());
     world.now.wall = Timestamp(10_000_000);
     heartbeat_ok(&mut world, &join_heartbeat("a"));
-    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 2, "the target is too young");
+    assert_eq!(
+        heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch,
+        2,
+        "the target should be too recent to replace"
+    );
     world.now.wall = Timestamp(8_000_000);
     assert_eq!(heartbeat_ok(&mut world, &plain_heartbeat("b", 2)).member_epoch, 3);
 }
@@ -687,7 +748,11 @@ fn broker_assignment_interval_is_dynamic() {
     world.set_config(4, "", "group.consumer.assignment.interval.ms", "0");
     assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 3);
     world.set_config(32, "g", "consumer.assignment.interval.ms", "15000");
-    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("c")).member_epoch, 3, "the group's own goes before");
+    assert_eq!(
+        heartbeat_ok(&mut world, &join_heartbeat("c")).member_epoch,
+        3,
+        "the group config should take precedence"
+    );
 }
 
 #[test]
@@ -698,7 +763,11 @@ fn per_broker_assignment_interval_overrides_cluster_default() {
     world.set_config(4, "1", "group.consumer.assignment.interval.ms", "0");
     assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 3);
     world.set_config(4, "2", "group.consumer.assignment.interval.ms", "15000");
-    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("c")).member_epoch, 4, "another broker's is none of its own");
+    assert_eq!(
+        heartbeat_ok(&mut world, &join_heartbeat("c")).member_epoch,
+        4,
+        "another broker's config should not apply"
+    );
 }
 
 #[test]
@@ -727,7 +796,11 @@ fn describe_shows_current_and_target_assignments() {
         entry.topic_partitions.iter().map(|topic| topic.partitions.len()).sum::<usize>()
     };
     let a = &described.members[0];
-    assert_eq!((count(&a.assignment), count(&a.target_assignment)), (6, 3), "what it gives up is its own until then");
+    assert_eq!(
+        (count(&a.assignment), count(&a.target_assignment)),
+        (6, 3),
+        "partitions pending revocation should still belong to the member"
+    );
     assert_eq!((a.rack_id.as_deref(), a.instance_id.as_deref(), a.member_type), (Some("r1"), Some("i"), 1));
     assert_eq!(world.describe_consumer("absent").error_code, ErrorCode::GroupIdNotFound.code());
 }
@@ -745,6 +818,6 @@ fn rebalance_history_records_rebalances_and_moves() {
         .collect();
     assert_eq!(
         entries,
-        [(2, 1, "a joins as a new member", 6), (3, 2, "b joins as a new member", 3), (4, 1, "left: b", 3)]
+        [(2, 1, "a joined as a new member", 6), (3, 2, "b joined as a new member", 3), (4, 1, "left: b", 3)]
     );
 }

@@ -14,14 +14,14 @@ pub(super) fn unescape(text: &str) -> String {
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         if let Some(hex) = rest.strip_prefix("\\u").and_then(|hex| hex.get(..4)) {
-            units.push(u16::from_str_radix(hex, 16).expect("four hex digits"));
+            units.push(u16::from_str_radix(hex, 16).expect("the escape should have four hex digits"));
             rest = &rest[6..];
         } else {
             units.extend(c.encode_utf16(&mut [0; 2]).iter());
             rest = &rest[c.len_utf8()..];
         }
     }
-    String::from_utf16(&units).expect("whole characters")
+    String::from_utf16(&units).expect("the text should be valid UTF-16")
 }
 
 /// Builds an image with the given (name, partition count) topics, with IDs counting from 1.
@@ -61,12 +61,12 @@ pub(super) fn add_broker(image: &mut MetadataImage, id: i32, rack: Option<String
 /// Parses `topic:partition@epoch,..;topic:..`, or `-` for none. A missing epoch is 0.
 pub(super) fn owned(text: &str) -> OwnedPartitions {
     let topics = text.split(';').filter(|topic| *topic != "-").map(|topic| {
-        let (id, partitions) = topic.split_once(':').expect("a topic and its partitions");
+        let (id, partitions) = topic.split_once(':').expect("the entry should be topic:partitions");
         let partitions = partitions.split(',').map(|one| {
             let (partition, epoch) = one.split_once('@').unwrap_or((one, "0"));
-            (partition.parse().expect("a partition"), epoch.parse().expect("an epoch"))
+            (partition.parse().expect("the partition should parse"), epoch.parse().expect("the epoch should parse"))
         });
-        (Uuid(id.parse().expect("a small id")), partitions.collect())
+        (Uuid(id.parse().expect("the numeric topic ID should parse")), partitions.collect())
     });
     topics.collect()
 }

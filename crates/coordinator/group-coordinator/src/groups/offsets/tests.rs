@@ -31,7 +31,7 @@ fn transactional_offsets_take_effect_on_commit() {
         let mut offsets = Offsets::default();
         offsets.apply(&key(), Some(&value(5)), transactional_origin(0));
         assert!(offsets.get("g", "t", 0).is_none() && offsets.is_unstable("g", "t", 0));
-        assert!(offsets.group_partitions("g").contains(&("t", 0)), "R37: a first commit is in doubt, too");
+        assert!(offsets.group_partitions("g").contains(&("t", 0)), "a pending first commit should be listed too");
         offsets.end_transaction(ProducerId(9), outcome);
         assert_eq!(offsets.get("g", "t", 0).map(|known| known.offset), expected);
         assert!(!offsets.is_unstable("g", "t", 0) && !offsets.has_open_transaction("g"));
@@ -68,10 +68,10 @@ fn topic_deletion_keeps_offsets_of_recreated_topic() {
         .topic_tombstones(old, "t")
         .map(|record| match record {
             Record::Offset(key, None) => key.partition,
-            other => panic!("no tombstone: {other:?}"),
+            other => panic!("expected a tombstone, got {other:?}"),
         })
         .collect();
-    assert_eq!(deleted, [0, 2], "a commit without an id may be of either: it goes, as in Kafka");
+    assert_eq!(deleted, [0, 2], "an offset without a topic ID should be deleted too, as in Kafka");
 }
 
 fn short_timeout_settings() -> Settings {
@@ -92,7 +92,7 @@ fn empty_group_and_its_offsets_expire_kip_211() {
     world.advance_ms(20_000);
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_none());
     world.advance_ms(10_000);
-    assert!(world.shard.machine().group("g").is_none(), "nothing is left of it");
+    assert!(world.shard.machine().group("g").is_none(), "the group should be deleted");
     world.reload();
     assert!(world.shard.machine().group("g").is_none());
 }
@@ -138,7 +138,10 @@ fn offsets_do_not_expire_during_rebalance() {
         assert_eq!(world.heartbeat(&first, None, generation), ErrorCode::RebalanceInProgress);
     }
     assert!(world.is_pending(waiting));
-    assert!(world.shard.machine().offsets().get("g", "t", 0).is_some(), "retention is over, and the group rebalances");
+    assert!(
+        world.shard.machine().offsets().get("g", "t", 0).is_some(),
+        "expired offsets should be kept during a rebalance"
+    );
     world.leave(&[(&first, None)]);
     let generation = world.join_response(waiting).generation_id;
     let synced = world.sync(&second, generation, &[]);
@@ -147,7 +150,10 @@ fn offsets_do_not_expire_during_rebalance() {
         world.advance_ms(5_000);
         assert_eq!(world.heartbeat(&second, None, generation), ErrorCode::None);
     }
-    assert!(world.shard.machine().offsets().get("g", "t", 0).is_none(), "the group is stable and does not read it");
+    assert!(
+        world.shard.machine().offsets().get("g", "t", 0).is_none(),
+        "the offset of an unsubscribed topic should expire once the group is stable"
+    );
 }
 
 /// Kafka before 2.2 wrote an expiry time into each record, or -1 for none. -1 must not be treated as a time in the past
@@ -158,7 +164,7 @@ fn loaded_offset_with_unset_or_future_expiry_is_kept() {
         let key = [&[0, 1, 0, 1, b'g', 0, 1, b't'][..], &partition.to_be_bytes()].concat();
         let (offset, no_metadata, committed) = (7_i64.to_be_bytes(), [0, 0], 1_000_000_i64.to_be_bytes());
         let value = [&[0, 1][..], &offset, &no_metadata, &committed, &expiry.to_be_bytes()].concat();
-        Record::decode(&key, Some(&value)).expect("version 1 of an offset")
+        Record::decode(&key, Some(&value)).expect("a version 1 offset record should decode")
     };
     let mut world = Harness::new(short_timeout_settings());
     let now = world.now.wall.0;
@@ -166,11 +172,11 @@ fn loaded_offset_with_unset_or_future_expiry_is_kept() {
     world.reload();
     let retained =
         |world: &Harness| [0, 1, 2].map(|index| world.shard.machine().offsets().get("g", "t", index).is_some());
-    assert_eq!(retained(&world), [true, true, true], "loading expires nothing");
+    assert_eq!(retained(&world), [true, true, true], "loading should not expire any offset");
     world.advance_ms(10_000);
     assert_eq!(retained(&world), [true, true, false]);
     world.advance_ms(50_000);
     assert_eq!(retained(&world), [true, false, false]);
     world.advance_ms(50_000);
-    assert_eq!(retained(&world), [false; 3], "its age is counted from its commit");
+    assert_eq!(retained(&world), [false; 3], "retention should be measured from the commit");
 }

@@ -113,11 +113,11 @@ mod tests {
                 let readers = assigned
                     .values()
                     .filter(|entry| entry.get(&TOPIC_T).is_some_and(|entry| entry.contains(&partition)));
-                assert!(readers.count() >= 1, "round {round}: nobody reads {partition}: {assigned:?}");
+                assert!(readers.count() >= 1, "round {round}: no member is assigned {partition}: {assigned:?}");
             }
             let again: Vec<MemberSpec<'_>> =
                 ids.iter().map(|id| MemberSpec { id, topics: &topics, previous_target: &assigned[id] }).collect();
-            assert_eq!(assign(&again, &assignable), assigned, "round {round}: it moves without a reason");
+            assert_eq!(assign(&again, &assignable), assigned, "round {round}: assigning again should move nothing");
             had = assigned;
         }
     }

@@ -186,7 +186,7 @@ fn update_subscription(
     }
     let has_other_topics = known.is_none_or(|known| known.topics != updated.topics);
     match known {
-        None => step.rebalance_history(format!("{id} joins as a new member")),
+        None => step.rebalance_history(format!("{id} joined as a new member")),
         Some(_) if has_other_topics => step.rebalance_history(format!("{id} changed its subscription")),
         Some(_) => {}
     }

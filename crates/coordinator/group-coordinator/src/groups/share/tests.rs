@@ -28,7 +28,7 @@ fn heartbeat(world: &mut Harness, member: &str, epoch: i32, topics: &[&'static s
     match world.take_reply(ticket) {
         Some(Ok(Reply::ShareHeartbeat(response))) => Ok(*response),
         Some(Err(error)) => Err(error),
-        other => panic!("no answer to a heartbeat: {other:?}"),
+        other => panic!("expected a heartbeat response, got {other:?}"),
     }
 }
 
@@ -66,7 +66,7 @@ fn partitions_are_assigned_only_after_state_is_initialized() {
     let first = heartbeat(&mut world, "a", 0, &["t"]).unwrap();
     assert_eq!(epoch_and_partitions(&first), (2, Some(vec![])));
     assert_eq!(record_types_since(&world, 0), "10 11 13 12 14 15");
-    let initialize = first.initialize.expect("there is no state yet");
+    let initialize = first.initialize.expect("state initialization should be requested");
     assert_eq!(initialize.state_epoch, 2);
     assert_eq!(initialize.topics, BTreeMap::from([(TOPIC_T, BTreeMap::from([(0, -1), (1, -1)]))]));
     world.advance_ms(10);
@@ -74,7 +74,11 @@ fn partitions_are_assigned_only_after_state_is_initialized() {
     let mark = world.log.len();
     world.advance_ms(400);
     let second = heartbeat(&mut world, "a", 2, &[]).unwrap();
-    assert_eq!((epoch_and_partitions(&second), second.initialize), ((2, None), None), "the last target is too young");
+    assert_eq!(
+        (epoch_and_partitions(&second), second.initialize),
+        ((2, None), None),
+        "the last target should be too recent to replace"
+    );
     assert_eq!(record_types_since(&world, mark), "11");
     world.advance_ms(2_000);
     assert_eq!(epoch_and_partitions(&heartbeat(&mut world, "a", 2, &[]).unwrap()), (3, Some(vec![0, 1])));
@@ -83,7 +87,7 @@ fn partitions_are_assigned_only_after_state_is_initialized() {
     assert_eq!(
         epoch_and_partitions(&heartbeat(&mut world, "b", 0, &["t"]).unwrap()).0,
         4,
-        "the state is there: it reads at once"
+        "the member should be assigned immediately because the state exists"
     );
     world.reload();
     assert_eq!(epoch_and_partitions(&heartbeat(&mut world, "a", 3, &[]).unwrap()).0, 4);
@@ -94,7 +98,8 @@ fn partitions_are_assigned_only_after_state_is_initialized() {
 fn clock_set_back_does_not_delay_assignment() {
     let mut world = new_harness();
     world.now.wall = Timestamp(10_000_000);
-    let initialize = heartbeat(&mut world, "a", 0, &["t"]).unwrap().initialize.expect("there is no state yet");
+    let initialize =
+        heartbeat(&mut world, "a", 0, &["t"]).unwrap().initialize.expect("state initialization should be requested");
     complete_initialization(&mut world, &initialize, true);
     world.now.wall = Timestamp(8_000_000);
     assert_eq!(epoch_and_partitions(&heartbeat(&mut world, "a", 2, &[]).unwrap()), (3, Some(vec![0, 1])));
@@ -108,9 +113,13 @@ fn unconfirmed_initialization_is_retried() {
     assert_eq!(heartbeat(&mut world, "a", 2, &[]).unwrap().initialize, None);
     world.advance_ms(2_000);
     let again = heartbeat(&mut world, "a", 2, &[]).unwrap().initialize;
-    assert_eq!(again.as_ref(), Some(&first), "half a minute is over");
+    assert_eq!(again.as_ref(), Some(&first), "initialization should be requested again after 30 s");
     complete_initialization(&mut world, &first, false);
-    assert_eq!(heartbeat(&mut world, "a", 2, &[]).unwrap().initialize, again, "it has refused");
+    assert_eq!(
+        heartbeat(&mut world, "a", 2, &[]).unwrap().initialize,
+        again,
+        "a failed initialization should be requested again"
+    );
 }
 
 #[test]
@@ -128,7 +137,7 @@ fn members_are_rejected_leave_and_time_out() {
     assert_eq!(record_types_since(&world, mark), "14- 13- 10- 11");
     let mark = world.log.len();
     world.advance_ms(45_000);
-    assert_eq!(record_types_since(&world, mark), "14- 13- 10- 11 12", "the last one is silent");
+    assert_eq!(record_types_since(&world, mark), "14- 13- 10- 11 12", "the last member should time out");
     assert_eq!(world.commit_offset("a", -1, 0, 5), ErrorCode::GroupIdNotFound);
     assert_eq!(world.delete("g"), ErrorCode::None);
     assert_eq!(world.log.last(), Some(&records::epoch_tombstone("g")));
@@ -148,18 +157,25 @@ fn offsets_of_empty_group_can_be_altered_and_deleted() {
         ..AlterShareGroupOffsetsRequestTopic::default()
     }];
     let ticket = world.send_request(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));
-    let Some(Ok(Reply::AlterShareOffsets(altered))) = world.take_reply(ticket) else { panic!("it is refused") };
+    let Some(Ok(Reply::AlterShareOffsets(altered))) = world.take_reply(ticket) else {
+        panic!("the offset change was rejected")
+    };
     let codes: Vec<i16> = altered.topics[0].partitions.iter().map(|one| one.error_code).collect();
     assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code()]);
     assert_eq!(altered.initialize.topics, BTreeMap::from([(TOPIC_T, BTreeMap::from([(0, 7)]))]));
     complete_initialization(&mut world, &altered.initialize, true);
     let ticket =
         world.send_request(0, |groups, cx, effects| groups.delete_share_offsets(cx, "g", &["t", "u"], effects));
-    let Some(Ok(Reply::ShareDeleted(deleted))) = world.take_reply(ticket) else { panic!("it is refused") };
+    let Some(Ok(Reply::ShareDeleted(deleted))) = world.take_reply(ticket) else {
+        panic!("the offset change was rejected")
+    };
     assert_eq!(deleted.topics, PartitionsByTopicId::from([(TOPIC_T, ("t".to_owned(), BTreeSet::from([0])))]));
     assert_eq!(deleted.unknown.len(), 1, "{deleted:?}");
     heartbeat(&mut world, "a", 0, &["u"]).unwrap();
     let ticket = world.send_request(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));
-    let error = world.take_reply(ticket).expect("an answer").expect_err("the group has a member");
+    let error = world
+        .take_reply(ticket)
+        .expect("there should be a response")
+        .expect_err("the request should be rejected while the group has a member");
     assert_eq!(error.code, ErrorCode::NonEmptyGroup);
 }

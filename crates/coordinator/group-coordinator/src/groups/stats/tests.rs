@@ -47,22 +47,26 @@ fn classic_group_states_and_rebalances_are_counted() {
     assert_eq!(group_counts(&world), (vec!["Stable"], vec![], 0));
     world.leave(&[(&id, None)]);
     assert_eq!(group_counts(&world), (vec!["Empty"], vec![], 0));
-    assert_eq!(take_counters(&mut world), EventCounters::default(), "nobody was there to assign to");
+    assert_eq!(
+        take_counters(&mut world),
+        EventCounters::default(),
+        "a group that becomes empty should not count a rebalance"
+    );
 }
 
 #[test]
 fn consumer_group_states_and_epoch_bumps_are_counted() {
     let mut world = new_harness();
     for member in ["a", "b"] {
-        world.consumer_heartbeat(&join_heartbeat(member)).expect("it joins");
+        world.consumer_heartbeat(&join_heartbeat(member)).expect("the member should join");
     }
     assert_eq!(take_counters(&mut world), EventCounters { consumer_rebalances: 2, ..EventCounters::default() });
-    assert_eq!(group_counts(&world), (vec![], vec!["Assigning"], 0), "the interval is not over");
+    assert_eq!(group_counts(&world), (vec![], vec!["Assigning"], 0), "the assignment interval should not have elapsed");
     world.advance_ms(1_000);
-    world.consumer_heartbeat(&plain_heartbeat("a", 2)).expect("it beats");
+    world.consumer_heartbeat(&plain_heartbeat("a", 2)).expect("the heartbeat should succeed");
     assert_eq!(group_counts(&world), (vec![], vec!["Reconciling"], 0));
     for member in ["a", "b"] {
-        world.consumer_heartbeat(&plain_heartbeat(member, LEAVE)).expect("it leaves");
+        world.consumer_heartbeat(&plain_heartbeat(member, LEAVE)).expect("the member should leave");
     }
     assert_eq!(group_counts(&world), (vec![], vec!["Empty"], 0));
     assert_eq!(take_counters(&mut world), EventCounters { consumer_rebalances: 2, ..EventCounters::default() });
@@ -74,7 +78,11 @@ fn offset_commits_deletions_and_expirations_are_counted() {
     for partition in 0..3 {
         assert_eq!(world.commit_offset("", -1, partition, 5), ErrorCode::None);
     }
-    assert_eq!(world.commit_offset("stranger", 7, 0, 5), ErrorCode::UnknownMemberId, "refused, and not counted");
+    assert_eq!(
+        world.commit_offset("stranger", 7, 0, 5),
+        ErrorCode::UnknownMemberId,
+        "the commit should be rejected and not counted"
+    );
     assert_eq!(take_counters(&mut world), EventCounters { offset_commits: 3, ..EventCounters::default() });
     assert_eq!(group_counts(&world), (vec!["Empty"], vec![], 3));
     assert_eq!(world.delete("g"), ErrorCode::None);
@@ -84,5 +92,5 @@ fn offset_commits_deletions_and_expirations_are_counted() {
     let both = EventCounters { offset_commits: 1, offset_expirations: 1, ..EventCounters::default() };
     assert_eq!(take_counters(&mut world), both);
     world.reload();
-    assert_eq!(take_counters(&mut world), EventCounters::default(), "what is loaded was counted before");
+    assert_eq!(take_counters(&mut world), EventCounters::default(), "loading the log should not change the counters");
 }

@@ -135,7 +135,7 @@ fn replace_static_member(
     let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
     let had = group.target_assignments.get(old).cloned().unwrap_or_default();
     let instance = member.metadata.instance_id.as_deref().unwrap_or_default();
-    step.rebalance_history(format!("static member {instance} came back as {new}; {old} is fenced"));
+    step.rebalance_history(format!("static member {instance} rejoined as {new}; {old} is fenced"));
     step.rebalance_history.rename_member(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records = [
@@ -230,7 +230,7 @@ fn describe(
     });
     match known {
         None => {
-            step.rebalance_history(format!("{id}{instance} joins as a new member of process {}", reported.process_id))
+            step.rebalance_history(format!("{id}{instance} joined as a new member of process {}", reported.process_id))
         }
         Some(_) if must_assign => step.rebalance_history(format!("{id}{instance} updated its member metadata")),
         Some(_) => {}

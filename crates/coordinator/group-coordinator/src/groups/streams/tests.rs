@@ -22,7 +22,7 @@ fn ready() -> MetadataImage {
 fn group(world: &Harness) -> &StreamsGroup {
     match world.shard.machine().group("g") {
         Some(Group::Streams(group, _)) => group,
-        other => panic!("no streams group: {other:?}"),
+        other => panic!("expected a streams group, got {other:?}"),
     }
 }
 
@@ -72,7 +72,11 @@ fn first_member_gets_tasks_after_delay_and_topic_creation() {
     assert_eq!(missing, [("by-word".to_owned(), 2), ("counts".to_owned(), 2)]);
     assert_eq!(record_types_since(&world, 0), "member topology epoch current");
     let metadata = &group(&world).members()["a"].metadata;
-    assert_eq!((&metadata.instance_id, &metadata.rack_id), (&None, &None), "null in Kafka's records too");
+    assert_eq!(
+        (&metadata.instance_id, &metadata.rack_id),
+        (&None, &None),
+        "the fields should be null, as in Kafka's records"
+    );
     let mark = world.log.len();
     world.advance_ms(3_000);
     assert_eq!(record_types_since(&world, mark), "its-target target");
@@ -114,7 +118,7 @@ fn task_moves_only_after_revocation() {
     assert_eq!(world.heartbeat_summary(&join_heartbeat("b", "q")), "3 [] ");
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 2)), "2 [0:0;1:0] ");
     assert_eq!(group(&world).members()["a"].state, MemberState::UnrevokedTasks);
-    assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [-] ", "the tasks are still those of a");
+    assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [-] ", "the tasks should still belong to a");
     assert_eq!(world.heartbeat_summary(&has("a", 2, "0:0;1:0")), "3 [-] ");
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [0:1;1:1] ");
     assert_eq!(group(&world).state(), State::Stable);
@@ -209,7 +213,7 @@ fn static_member_regains_its_tasks() {
     assert_eq!(world.heartbeat_summary(&fixed("b")), "UnreleasedInstanceId");
     let leave = m::StreamsGroupHeartbeatRequest { instance_id: Some("one".into()), ..plain_heartbeat("a", -2) };
     assert_eq!(world.heartbeat_summary(&leave), "-2 [-] ");
-    assert_eq!(world.heartbeat_summary(&fixed("b")), "2 [0:0,1;1:0,1] ", "no epoch begins");
+    assert_eq!(world.heartbeat_summary(&fixed("b")), "2 [0:0,1;1:0,1] ", "the epoch should not be bumped");
     let old = m::StreamsGroupHeartbeatRequest { instance_id: Some("one".into()), ..plain_heartbeat("a", 2) };
     assert_eq!(world.heartbeat_summary(&old), "FencedInstanceId");
 }
@@ -233,7 +237,7 @@ fn endpoint_partitions_are_sent_only_when_changed() {
     let (response, _) = world
         .streams(&m::StreamsGroupHeartbeatRequest { user_endpoint: endpoint, ..join_heartbeat("a", "p") })
         .unwrap();
-    let endpoints = response.partitions_by_user_endpoint.expect("it knew nothing");
+    let endpoints = response.partitions_by_user_endpoint.expect("a new member should receive the endpoints");
     let topics: Vec<_> =
         endpoints[0].active_partitions.iter().map(|entry| (&*entry.topic, &*entry.partitions)).collect();
     assert_eq!(topics, [("by-word", &[0, 1][..]), ("text", &[0, 1])]);
@@ -254,7 +258,7 @@ fn group_configs_override_broker_defaults() {
     world.set_config(32, "g", "streams.num.standby.replicas", "9");
     world.set_config(32, "g", "streams.heartbeat.interval.ms", "7000");
     let (response, _) = world.streams(&plain_heartbeat("a", 3)).unwrap();
-    let standbys = response.standby_tasks.expect("they are new");
+    let standbys = response.standby_tasks.expect("the response should include the new standby tasks");
     assert_eq!((response.heartbeat_interval_ms, response.member_epoch), (7_000, 4));
     // Only stateful tasks get standbys, and only in another process. Two standbys would need three processes.
     assert_eq!((&*standbys[0].subtopology_id, &*standbys[0].partitions), ("1", &[1][..]));
@@ -265,7 +269,10 @@ fn topology_description_is_requested_until_stored() {
     use protocol::messages::streams_group_topology_description_update_request as d;
     let mut world = Harness::with_image(no_delay_settings(), ready());
     assert!(world.streams(&join_heartbeat("a", "p")).unwrap().0.topology_description_required);
-    assert!(!world.streams(&join_heartbeat("b", "q")).unwrap().0.topology_description_required, "one is enough");
+    assert!(
+        !world.streams(&join_heartbeat("b", "q")).unwrap().0.topology_description_required,
+        "only one member should be asked for the description"
+    );
     let described = |world: &mut Harness| {
         let options = super::DescribeOptions { topology_description: true, history: false };
         let ticket = world.send_request(1, |groups, cx, effects| groups.describe_streams(cx, &["g"], options, effects));
@@ -286,7 +293,7 @@ fn topology_description_is_requested_until_stored() {
     let mut update = |request: &d::StreamsGroupTopologyDescriptionUpdateRequest<'_>| {
         let ticket =
             world.send_request(0, |groups, cx, effects| groups.update_topology_description(cx, request, effects));
-        world.take_reply(ticket).expect("an answer").map_err(|error| error.code)
+        world.take_reply(ticket).expect("there should be a response").map_err(|error| error.code)
     };
     assert_eq!(update(&request), Ok(crate::Reply::Done));
     request.topology_epoch = 3;
@@ -295,7 +302,10 @@ fn topology_description_is_requested_until_stored() {
     assert_eq!(described.topology_description_status, 3);
     assert_eq!(described.topology_description.unwrap().subtopologies[0].nodes[0].name, "KSTREAM-SOURCE-0000000000");
     world.advance_ms(60_000);
-    assert!(!world.streams(&join_heartbeat("c", "p")).unwrap().0.topology_description_required, "it is known");
+    assert!(
+        !world.streams(&join_heartbeat("c", "p")).unwrap().0.topology_description_required,
+        "a stored description should not be requested again"
+    );
 }
 
 #[test]
@@ -324,7 +334,10 @@ fn invalid_heartbeats_are_rejected() {
         change(&mut request);
         assert_eq!(world.streams(&request).unwrap_err().message, reason);
     }
-    assert!(world.log.is_empty() && world.shard.machine().group("g").is_none(), "nothing has happened");
+    assert!(
+        world.log.is_empty() && world.shard.machine().group("g").is_none(),
+        "a rejected heartbeat should change nothing"
+    );
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     let foreign = world.streams(&has("a", 2, "7:0")).unwrap_err();
     assert_eq!(foreign.message, "Subtopology 7 does not exist in the topology.");
@@ -354,7 +367,7 @@ fn empty_streams_group_becomes_classic_and_keeps_offsets() {
         Harness::with_image(no_delay_settings(), image(&[("t", 2), ("text", 2), ("by-word", 2), ("counts", 2)]));
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
-    world.streams(&plain_heartbeat("a", super::LEAVE)).expect("it leaves");
+    world.streams(&plain_heartbeat("a", super::LEAVE)).expect("the member should leave");
     let unknown_member = world.join(&join_request("stranger"));
     assert_eq!(code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
     world.join_new(&join_request(""));
@@ -375,12 +388,24 @@ fn stale_epoch_can_commit_only_for_owned_tasks() {
     };
     world.heartbeat_summary(&reads_t("a", "p"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
-    assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::UnknownMemberId, "an operator's, while members are there");
+    assert_eq!(
+        world.commit_offset("", -1, 0, 5),
+        ErrorCode::UnknownMemberId,
+        "an admin client should not commit while the group has members"
+    );
     assert_eq!(world.commit_offset_v(8, "a", 2, 0, 5), ErrorCode::UnsupportedVersion);
     world.heartbeat_summary(&reads_t("b", "q"));
     world.heartbeat_summary(&has("a", 2, "0:0"));
-    assert_eq!(world.commit_offset("a", 2, 0, 6), ErrorCode::None, "it has had the task since epoch 2");
-    assert_eq!(world.commit_offset("a", 2, 1, 6), ErrorCode::StaleMemberEpoch, "that one it has given up");
+    assert_eq!(
+        world.commit_offset("a", 2, 0, 6),
+        ErrorCode::None,
+        "the member should be able to commit for a task it has owned since epoch 2"
+    );
+    assert_eq!(
+        world.commit_offset("a", 2, 1, 6),
+        ErrorCode::StaleMemberEpoch,
+        "a commit for a revoked task should be rejected"
+    );
     assert_eq!(world.commit_offset("a", 9, 0, 6), ErrorCode::StaleMemberEpoch);
     assert_eq!(world.fetch_offsets(Some("a"), 3), ErrorCode::None);
     assert_eq!(world.fetch_offsets(Some("a"), 2), ErrorCode::StaleMemberEpoch);
@@ -398,7 +423,7 @@ fn group_is_fully_restored_from_its_log() {
     assert_eq!(group(&world), &before);
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "3 [0:1;1:1] ");
     world.advance_ms(45_000);
-    assert_eq!(group(&world).state(), State::Empty, "sessions began anew");
+    assert_eq!(group(&world).state(), State::Empty, "sessions should restart when the group is loaded");
 }
 
 fn bytes(hex: &str) -> Vec<u8> {
@@ -410,18 +435,20 @@ fn bytes(hex: &str) -> Vec<u8> {
 fn records_match_kafka_bytes_and_round_trip_through_group_state() {
     let (mut known, mut count) = (StreamsGroup::default(), 0);
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
-        let (key, value) = line.split_once(' ').expect("a key and a value");
+        let (key, value) = line.split_once(' ').expect("the line should have a key and a value");
         let (key, value) = (bytes(key), (value != "~").then(|| bytes(value)));
-        let record = Record::decode(&key, value.as_deref()).expect("Kafka wrote it");
+        let record = Record::decode(&key, value.as_deref()).expect("Kafka's record should decode");
         assert_eq!(record.encode(), (key, value), "{record:?}");
         known.apply(&record);
         let again = match &record {
             Record::StreamsCurrent(key, Some(_)) => {
                 records::current("streams", &key.member_id, &known.members()[&*key.member_id])
             }
-            Record::StreamsTargetMember(key, Some(_)) => {
-                records::target("streams", &key.member_id, known.target(&key.member_id).expect("it has one"))
-            }
+            Record::StreamsTargetMember(key, Some(_)) => records::target(
+                "streams",
+                &key.member_id,
+                known.target(&key.member_id).expect("the member should have a target assignment"),
+            ),
             _ => record.clone(),
         };
         assert_eq!(again, record);
@@ -437,8 +464,8 @@ fn topology_metadata_hash_matches_kafka() {
     let mut names = Vec::new();
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("topic ")) {
         let parts: Vec<&str> = line.split(' ').collect();
-        let replicas = vec![vec![1]; parts[2].parse().expect("a number")];
-        add_topic(&mut image, parts[0].parse().expect("an id"), parts[1], &replicas);
+        let replicas = vec![vec![1]; parts[2].parse().expect("the partition count should parse")];
+        add_topic(&mut image, parts[0].parse().expect("the topic ID should parse"), parts[1], &replicas);
         names.push(parts[1]);
     }
     let hash = |names: &[&str]| TopicHashes::default().combined_hash(&image, &names.iter().copied().collect());

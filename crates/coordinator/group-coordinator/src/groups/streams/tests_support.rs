@@ -59,10 +59,10 @@ pub(crate) fn plain_heartbeat(member: &str, member_epoch: i32) -> m::StreamsGrou
 /// Builds a heartbeat that reports active tasks, written as `0:0,1;1:0` or empty for none.
 pub(crate) fn has(member: &str, epoch: i32, active: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
     let tasks = active.split(';').filter(|entry| !entry.is_empty()).map(|entry| {
-        let (subtopology, partitions) = entry.split_once(':').expect("a subtopology and its partitions");
+        let (subtopology, partitions) = entry.split_once(':').expect("the entry should be subtopology:partitions");
         m::TaskIds {
             subtopology_id: Cow::Owned(subtopology.to_owned()),
-            partitions: partitions.split(',').map(|one| one.parse().expect("a partition")).collect(),
+            partitions: partitions.split(',').map(|one| one.parse().expect("the partition should parse")).collect(),
             ..m::TaskIds::default()
         }
     });
@@ -96,7 +96,7 @@ impl Harness {
                 Ok((response.response, missing.collect()))
             }
             Some(Err(error)) => Err(error),
-            other => panic!("no answer to a heartbeat: {other:?}"),
+            other => panic!("expected a heartbeat response, got {other:?}"),
         }
     }
 

@@ -158,7 +158,8 @@ fn size_repartition_topics<'a>(
         if unknown.is_empty() {
             return Ok(());
         }
-        // For each one: the largest upstream partition count, and whether all upstream counts are known.
+        // For each unsized repartition topic: the largest upstream partition count, and whether all upstream counts are
+        // known.
         let mut fed: BTreeMap<&str, (i32, bool)> = BTreeMap::new();
         for sub in &topology.subtopologies {
             let sizes = || subtopology_inputs(sub).map(|input| counts.get(input).copied());

@@ -211,8 +211,8 @@ fn removal_records() -> Vec<Record> {
 fn snapshot_round_trip(image: &MetadataImage) -> MetadataImage {
     let mut read = MetadataImage::default();
     for (record, version) in image.to_records() {
-        let frame = record.encode_frame(version).expect("a record of this version");
-        let (record, read_version) = MetadataRecord::decode_frame(&frame).expect("a frame");
+        let frame = record.encode_frame(version).expect("the record should encode in its version");
+        let (record, read_version) = MetadataRecord::decode_frame(&frame).expect("the frame should decode");
         assert_eq!(read_version, version);
         read.apply(&record, &mut MetadataChanges::default());
     }
@@ -266,7 +266,7 @@ fn found_by_fuzzing_topic_names_and_ids_stay_one_to_one() {
 
 #[test]
 fn found_by_fuzzing_epochs_saturate_at_max() {
-    let MetadataRecord::Partition(record) = partition(9, 0) else { panic!("a partition") };
+    let MetadataRecord::Partition(record) = partition(9, 0) else { panic!("expected a partition record") };
     let record = PartitionRecord { leader_epoch: i32::MAX, partition_epoch: i32::MAX, ..record };
     let change = PartitionChangeRecord { topic_id: Uuid(9), leader: 1, ..PartitionChangeRecord::default() };
     let image = image(&[topic(9, "t"), record.into(), change.into()]);

@@ -85,8 +85,8 @@ enum Event {
     HealNetwork,
 }
 
-/// Fault probabilities for a run, in thousandths. `message_loss` and `duplication` apply per message; `crash` and `network_partition` (network
-/// partition) apply per step.
+/// Fault probabilities for a run, in thousandths. `message_loss` and `duplication` apply per message; `crash` and
+/// `network_partition` apply per step.
 #[derive(Clone, Copy)]
 struct FaultProbabilities {
     message_loss: u64,
@@ -265,7 +265,7 @@ impl Simulation {
                     let node = &self.nodes[&id];
                     assert!(
                         from >= node.before_start().end,
-                        "seed {}: node {id} has no record {from} any more",
+                        "seed {}: node {id} no longer has record {from}",
                         self.seed
                     );
                     let read = node.log.iter().filter(|entry| entry.base >= from).take(batches);
@@ -307,7 +307,7 @@ impl Simulation {
         let sync = self.nodes.iter().filter_map(|(id, node)| Some((node.sync_at?, *id))).min();
         let event = self.queue.first_key_value().map(|(key, _)| key.0);
         let next = [timer.map(|timer| timer.0), sync.map(|sync| sync.0), event].into_iter().flatten().min();
-        self.now = self.now.max(next.expect("a quorum always waits for something"));
+        self.now = self.now.max(next.expect("the quorum should always have a pending event"));
         if event == next {
             let (_, event) = self.queue.pop_first().unwrap();
             self.handle_event(event);
@@ -462,7 +462,12 @@ impl Simulation {
     fn run_until(&mut self, description: &str, is_so: impl Fn(&Simulation) -> bool) {
         let end = self.now + 60_000 * MILLISECOND;
         while !is_so(self) {
-            assert!(self.now < end, "seed {}: not within a minute: {description}{}", self.seed, self.described());
+            assert!(
+                self.now < end,
+                "seed {}: timed out after a minute waiting until: {description}{}",
+                self.seed,
+                self.described()
+            );
             self.advance();
         }
     }
@@ -506,7 +511,7 @@ impl Simulation {
         let end = self.nodes[&leader].quorum.as_ref().unwrap().log_end();
         for (id, node) in &self.nodes {
             let reached = node.quorum.as_ref().unwrap().high_watermark();
-            assert_eq!(reached, end, "seed {}: liveness: node {id} has not all that is committed", self.seed);
+            assert_eq!(reached, end, "seed {}: liveness: node {id} is missing committed records", self.seed);
         }
     }
 }

@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn schema_with_multiple_of_is_compatible_with_itself() {
         for text in [r#"{"type":"integer","multipleOf":0}"#, r#"{"type":"number","multipleOf":0.1}"#] {
-            let schema = Schema::parse(SchemaType::Json, text, &[]).expect("a schema");
+            let schema = Schema::parse(SchemaType::Json, text, &[]).expect("the schema should parse");
             assert_eq!(schema.incompatibilities(&schema, RoleLabels::BACKWARD), Some(Vec::new()), "{text}");
         }
     }

@@ -116,7 +116,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Checks `check_dependencies` and the keywords that replaced it in draft 2019-09.
+    /// Checks `dependencies` and the keywords that replaced it in draft 2019-09.
     fn check_dependencies(&mut self, new: (Subschema<'a>, &'a Object), old: (Subschema<'a>, &'a Object), path: &str) {
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
             for (name, reader) in keyword_object(new.1, keyword).into_iter().flatten() {

@@ -78,7 +78,7 @@ pub(super) fn write(
             return Ok(());
         }
     };
-    let mismatch = || format!("{} is no {field}", crate::to_text(value, ty));
+    let mismatch = || format!("{} is not a valid {field}", crate::to_text(value, ty));
     to.push_str(&converted.ok_or_else(mismatch)?.to_string());
     Ok(())
 }

@@ -23,7 +23,7 @@ fn field_shape(field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
     walk.node_count += 1;
     match field.kind() {
         Kind::Message(entry) if field.is_map() => {
-            let key = scalar_type(&entry.map_entry_key_field().kind()).expect("Protobuf allows only scalars as keys");
+            let key = scalar_type(&entry.map_entry_key_field().kind()).expect("Protobuf map keys should be scalars");
             SchemaShape::Map(key, Box::new(item(&entry.map_entry_value_field().kind(), field, walk)))
         }
         kind if field.is_list() => SchemaShape::Array(Box::new(item(&kind, field, walk))),

@@ -32,7 +32,7 @@ impl Builder<'_> {
                 self.distinct_rows(flow, move |row| eval_key(&key, &by, &row.0))
             }
             (StreamOrTable::Rows(rows), _) => rows,
-            (StreamOrTable::Events(_), _) => unreachable!("only a table is looked up by its own key"),
+            (StreamOrTable::Events(_), _) => unreachable!("only a table can be looked up by its own key"),
         }
     }
 }

@@ -86,7 +86,7 @@ impl Builder<'_> {
 }
 
 fn merge_streams(all: impl Iterator<Item = Events>) -> Events {
-    all.reduce(|all, events| all.merge(&events)).expect("a union has at least one query")
+    all.reduce(|all, events| all.merge(&events)).expect("a union should have at least one query")
 }
 
 /// Gives each stream record a unique key, so that it becomes an immutable row in a union with tables. The keys are
@@ -122,7 +122,7 @@ fn count_aggregator(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync 
 }
 
 fn count(state: &Row) -> i64 {
-    state.0[0].as_i64().expect("the first state column is the count")
+    state.0[0].as_i64().expect("the first state column should be the count")
 }
 
 /// Forwards only the first record of each key. An aggregate cannot be used, because its cache may skip the first
@@ -140,7 +140,7 @@ impl Processor<Key, Option<Row>> for FirstPerKey {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, Key, Option<Row>>,
     ) -> Result<(), TaskError> {
-        let key = record.key.expect("a repartition topic drops events without a key");
+        let key = record.key.expect("the repartition topic should have dropped records without a key");
         if context.get(&self.seen, key)?.is_some() {
             return Ok(());
         }

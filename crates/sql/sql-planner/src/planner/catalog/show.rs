@@ -66,7 +66,7 @@ impl Catalog {
     pub(super) fn describe(&self, name: &Name, is_function: bool) -> Result<StatementOutcome> {
         if is_function {
             let Some(function) = functions::find(&name.text) else {
-                return reject(name.position, format!("there is no function {}", name.text));
+                return reject(name.position, format!("function {} does not exist", name.text));
             };
             return Ok(StatementOutcome::Done(format!("{}: {}", function.usage(), function.description)));
         }

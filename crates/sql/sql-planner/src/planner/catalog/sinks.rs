@@ -25,7 +25,7 @@ impl Catalog {
         }
         let plan = self.plan(select, true)?;
         if plan.relation.has_stream_table_union() {
-            let fix = "unite only streams or only tables; GROUP BY makes a table of a stream";
+            let fix = "use UNION on only streams or only tables; GROUP BY turns a stream into a table";
             return reject(select.pos, format!("a topic cannot hold both stream events and table rows; {fix}"));
         }
         Ok(plan)
@@ -36,7 +36,7 @@ impl Catalog {
         let name = &create.name;
         match (create.is_table, plan.is_table()) {
             (true, false) => {
-                let hint = "write CREATE STREAM, or GROUP BY to make a table of them";
+                let hint = "use CREATE STREAM, or add GROUP BY to produce a table";
                 return reject(
                     name.position,
                     format!("this query produces a stream of events, not table rows; {hint}"),
@@ -51,11 +51,11 @@ impl Catalog {
         if is_one_table && plan.relation.window.is_some() && plan.group.is_none() {
             return reject(
                 name.position,
-                "a table with windows can only be read; to process it further, use CREATE STREAM on its topic",
+                "a windowed table can only be read; to process it further, use CREATE STREAM on its topic",
             );
         }
         if self.keeps_existing(create)? {
-            return Ok(StatementOutcome::Done(format!("{} is there already", name.text)));
+            return Ok(StatementOutcome::Done(format!("{} already exists", name.text)));
         }
         let (created, plan, writer) = self.sink(create, select, plan)?;
         let into = self.register(create, created)?;

@@ -147,7 +147,7 @@ impl CallResolver for Grouping<'_> {
         compiler.compile(written)?;
         reject(
             written.pos,
-            format!("{name} differs within a group; put it into GROUP BY, or write LATEST_BY_OFFSET({name})"),
+            format!("{name} can differ within a group; add it to GROUP BY, or use LATEST_BY_OFFSET({name})"),
         )
     }
 }
@@ -228,7 +228,7 @@ pub(super) fn plan_grouped(
     }
     let emits_final = select.emit == Some(Emit::Final);
     if emits_final && select.window.is_none() {
-        return reject(select.pos, "EMIT FINAL waits for a window to close; write WINDOW TUMBLING (SIZE 1 HOUR), too");
+        return reject(select.pos, "EMIT FINAL requires a window, for example WINDOW TUMBLING (SIZE 1 HOUR)");
     }
     let (has_window, is_table) = (select.window.is_some(), relation.is_table);
     if has_window && is_table {

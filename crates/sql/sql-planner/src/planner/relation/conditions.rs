@@ -69,7 +69,7 @@ impl<'a> JoinConditions<'a> {
     /// Compiles the two operands of `=`, each over its own side's row.
     fn compile_equi_pair(&self, on: &Expression) -> Result<[Expr; 2]> {
         let Written::Binary(Binary::Equal, a, b) = &on.kind else {
-            return reject(on.pos, "rows are joined by what is equal; write ON a.x = b.y");
+            return reject(on.pos, "a join requires an equality condition, such as ON a.x = b.y");
         };
         let (a, b) = match (self.side_of(a)?, self.side_of(b)?) {
             (0, 1) => (a, b),
@@ -81,7 +81,7 @@ impl<'a> JoinConditions<'a> {
         };
         let (left, right) = (self.compiler(self.left).compile(a)?, self.compiler(self.right).compile(b)?);
         let Some(common) = left.ty.common_supertype(&right.ty).filter(|common| *common != Type::Null) else {
-            return reject(on.pos, format!("{} and {} are never equal; CAST one of them", left.ty, right.ty));
+            return reject(on.pos, format!("cannot compare {} with {}; CAST one of them", left.ty, right.ty));
         };
         let to = |side: Expr| match side.ty == common {
             true => side,
@@ -100,7 +100,9 @@ impl<'a> JoinConditions<'a> {
         match (is_left, is_right) {
             (true, false) => Ok(0),
             (false, true) => Ok(1),
-            (false, false) => reject(written.pos, "this is the same for all rows; a column has to stand here"),
+            (false, false) => {
+                reject(written.pos, "this side of the join condition is constant; it must refer to a column")
+            }
             _ => reject(written.pos, "each side of = must refer to one source, but this side uses columns of two"),
         }
     }
@@ -128,7 +130,7 @@ impl<'a> JoinConditions<'a> {
     }
 }
 
-/// Combines conditions with `PREC_AND`. Returns `None` if there are none.
+/// Combines conditions with `AND`. Returns `None` if there are none.
 pub(super) fn and_all(conditions: Vec<Expr>) -> Option<Expr> {
     let both = |a: Expr, b: Expr| Expr { kind: ExprKind::And(Box::new(a), Box::new(b)), ty: Type::Boolean };
     conditions.into_iter().reduce(both)

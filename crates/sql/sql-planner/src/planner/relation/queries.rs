@@ -72,7 +72,7 @@ impl Relation {
     fn with_synthetic_key(mut self) -> Relation {
         let names = std::iter::once("ROWKEY".to_owned()).chain((1..).map(|number| format!("ROWKEY_{number}")));
         let mut free = names.filter(|name| self.columns.iter().all(|column| column.name != *name));
-        let name = free.next().expect("there are more names than columns");
+        let name = free.next().expect("an unused column name should exist");
         self.key = Layout::for_keys(Format::Kafka, vec![(name.clone(), Type::String)]);
         self.keys = vec![vec![Expr::column(self.columns.len(), Type::String)]];
         self.columns.push(Column { table: String::new(), name, sql_type: Type::String, role: ColumnRole::Key });

@@ -31,7 +31,7 @@ pub(crate) struct Subquery {
 /// How an outer row looks up its row in the subquery's table.
 #[derive(Debug)]
 pub(crate) enum SubqueryLookup {
-    /// `INBOUND_RULE`: the new column is true if there is a row for the value.
+    /// `IN`: the new column is true if there is a row for the value.
     Contains {
         /// The value to look up, over the outer row.
         value: Expr,
@@ -73,7 +73,7 @@ impl Relation {
     }
 
     fn with_subquery(self, sources: &dyn SourceResolver, written: &Expression, name: String) -> Result<Relation> {
-        let (value, select) = written.as_subquery().expect("the caller has found a subquery");
+        let (value, select) = written.as_subquery().expect("the expression should be a subquery");
         let inner = inner(sources, written.pos, select)?;
         let (lookup, sql_type) = match value {
             Some(value) => {
@@ -125,7 +125,7 @@ fn inner(sources: &dyn SourceResolver, position: usize, select: &Select) -> Resu
 fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLookup> {
     let item = Expr::column(0, inner.columns[0].sql_type.clone());
     let Some(common) = value.ty.common_supertype(&item.ty) else {
-        return reject(at, format!("this is {} and has to be {}; CAST it", item.ty, value.ty));
+        return reject(at, format!("this value is {} but must be {}; add a CAST", item.ty, value.ty));
     };
     let value = cast_to(value, &common);
     let is_key = inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
@@ -139,7 +139,7 @@ fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLo
 /// Plans a scalar subquery. A continuous query cannot fail when a second row arrives, so the statement itself must
 /// guarantee at most one row.
 fn plan_scalar_lookup(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
-    let Node::Queries(plans) = &inner.node else { unreachable!("a subquery is read as a query in brackets") };
+    let Node::Queries(plans) = &inner.node else { unreachable!("a subquery should be planned as a Queries node") };
     let plan = &plans[0];
     if plan.group.as_ref().is_some_and(|group| group.group_exprs.is_empty() && group.window.is_none()) {
         let default = plan.empty_input_row().and_then(|row| row.into_iter().next()).unwrap_or_default();
@@ -149,7 +149,7 @@ fn plan_scalar_lookup(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
         Some(key) => Ok(SubqueryLookup::Scalar { key, default: Value::Null }),
         None => {
             let fix = "select an aggregate without GROUP BY, or specify a table's full key in WHERE";
-            reject(at, format!("this query may give several rows, and one value has to stand here; {fix}"))
+            reject(at, format!("this subquery may return several rows, but a single value is required; {fix}"))
         }
     }
 }

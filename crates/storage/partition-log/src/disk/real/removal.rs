@@ -57,7 +57,7 @@ mod tests {
         let dir = TempDir::new("removal");
         let path = dir.join("large");
         std::fs::write(&path, vec![7; 3 * STEP_BYTES as usize + 1]).unwrap();
-        let held = open_if_large(&path).expect("it is large");
+        let held = open_if_large(&path).expect("the file should count as large");
         remove_file(&path).unwrap();
         assert!(!path.exists());
         assert_eq!((held.metadata().unwrap().len(), held.metadata().unwrap().blocks()), (0, 0));
@@ -73,7 +73,7 @@ mod tests {
         std::fs::hard_link(segments.join("large"), &backup).unwrap();
         remove_dir_all(&segments).unwrap();
         assert!(!segments.exists());
-        assert!(std::fs::read(&backup).unwrap() == bytes, "the backup has changed");
+        assert!(std::fs::read(&backup).unwrap() == bytes, "the backup was modified");
     }
 
     #[test]

@@ -7,11 +7,11 @@ use test_util::TempDir;
 #[test]
 fn evicted_range_is_detected_and_read_back() {
     let dir = TempDir::new("cold");
-    assert!(RealDisk::new().open(&dir.join("f"), OpenMode::Existing).is_err(), "nothing is made");
+    assert!(RealDisk::new().open(&dir.join("f"), OpenMode::Existing).is_err(), "a missing file should not be created");
     let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
     let bytes = vec![7; 5 * PROBE_BYTES + 77];
     file.write_all_at(&[&bytes], 0).unwrap();
-    assert!(file.is_in_memory(0, bytes.len()), "just written");
+    assert!(file.is_in_memory(0, bytes.len()), "data that was just written should be cached");
     file.sync_data().unwrap();
     let fd = file.fd().unwrap();
     rustix::fs::fadvise(fd.as_fd(), 0, None, Advice::DontNeed).unwrap();
@@ -21,8 +21,8 @@ fn evicted_range_is_detected_and_read_back() {
     file.read_ahead(0, bytes.len()).unwrap();
     assert!(file.is_in_memory(0, bytes.len()));
     file.evict_from_cache(0, bytes.len());
-    assert_eq!(was_cold, !file.is_in_memory(0, bytes.len()), "dropped behind");
-    eprintln!("the system told what was cold: {was_cold}");
+    assert_eq!(was_cold, !file.is_in_memory(0, bytes.len()), "the range should be evicted again");
+    eprintln!("uncached data was detected: {was_cold}");
 }
 
 #[test]

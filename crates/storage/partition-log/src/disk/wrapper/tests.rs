@@ -90,7 +90,7 @@ impl DiskFile for CallRecorder {
         self.record_call("write_back", ())
     }
     fn start_write_back(&self, _position: u64, _len: u64) -> io::Result<()> {
-        self.record_call("begin_write_back", ())
+        self.record_call("start_write_back", ())
     }
     fn evict_from_cache(&self, _position: u64, _len: usize) {
         self.record_call("drop_behind", ()).unwrap();
@@ -181,7 +181,7 @@ fn every_file_call_is_forwarded() {
         "fd",
         "read_ahead",
         "write_back",
-        "begin_write_back",
+        "start_write_back",
         "drop_behind",
         "drop_cache",
     ];

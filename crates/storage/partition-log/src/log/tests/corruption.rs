@@ -100,7 +100,7 @@ impl CorruptionCounts {
             return;
         };
         let (start, end) = (log.log_start().0, log.log_end().0);
-        assert!(start == 0 && (least..=RECORDS).contains(&end), "{context}: it goes from {start} to {end}");
+        assert!(start == 0 && (least..=RECORDS).contains(&end), "{context}: the log spans offsets {start} to {end}");
         let mut is_found = false;
         for from in 0..end {
             match read_from(&mut log, Offset(from)) {
@@ -112,7 +112,7 @@ impl CorruptionCounts {
             // A timestamp lookup must return the first matching record or fail.
             if let Ok(at) = log.offset_for_timestamp(Timestamp(1_000 + value)) {
                 let at = at.map(|at| at.offset.0);
-                assert!(at == Some(value) || is_found, "{context}: the time of {value} is at {at:?}");
+                assert!(at == Some(value) || is_found, "{context}: the timestamp lookup for {value} returned {at:?}");
             }
         }
         match (is_found, end == RECORDS) {
@@ -158,7 +158,7 @@ fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) ->
     for (number, (name, bytes)) in files.iter().enumerate() {
         for at in 0..bytes.len() {
             if recovery_point == 0 || !is_undetectable_truncation(name, bytes, at) {
-                let context = format!("{name} cut at {at}");
+                let context = format!("{name} truncated at {at}");
                 seen.check_and_count(
                     open(&files, (number, &bytes[..at]), clean, recovery_point),
                     least(name),

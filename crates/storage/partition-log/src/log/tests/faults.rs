@@ -34,13 +34,13 @@ fn index_write_failure_never_duplicates_offsets() {
                 Err(error) => panic!("{error}"),
             }
         }
-        assert_eq!(log.log_end(), end, "an append that failed moves no end");
+        assert_eq!(log.log_end(), end, "a failed append should not move the log end offset");
         let after = disk.crash();
         let (mut log, _) = reopen(&after, false, durable).unwrap();
         assert!(log.log_end() >= durable);
         assert_values_match_offsets(&mut log);
     }
-    assert!(failed_in_index, "no run failed where this test means to look");
+    assert!(failed_in_index, "no run failed during an index write");
 }
 
 #[test]
@@ -158,7 +158,8 @@ fn new_partition_directory_is_synced_with_first_records() {
         let mut log = crate::Log::create(std::sync::Arc::new(disk.clone()), options(false)).unwrap();
         append(&mut log, 2, 20);
         sync(&disk, &mut log);
-        let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).expect("the folder is there");
+        let (mut log, _) =
+            reopen(&disk.crash(), false, Offset::ZERO).expect("the partition directory should survive the crash");
         assert_eq!(log.log_end(), Offset(2));
         assert_values_match_offsets(&mut log);
     }
@@ -180,7 +181,7 @@ fn fuzz_log_without_segments_opens_consistently() {
         assert!(matches!(failure, Err(LogError::Corrupt { .. })), "clean {clean}: {failure:?}");
     }
     let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
-    assert_eq!(disk.read(&snapshot).unwrap(), None, "producers of the log that is gone");
+    assert_eq!(disk.read(&snapshot).unwrap(), None, "the previous log's producer snapshot should be removed");
     log.start_epoch(LeaderEpoch(5));
     sync(&disk, &mut log);
     // The previous log's leader epochs are gone too.
@@ -236,7 +237,7 @@ fn large_batch_is_found_by_its_index_entry_unless_corrupt() {
     find(&mut log, 5);
     let reads = disk.reads();
     (6..22).for_each(|offset| find(&mut log, offset));
-    assert_eq!(disk.reads() - reads, 2 * 16, "the batch before was looked at, too");
+    assert_eq!(disk.reads() - reads, 2 * 16, "the preceding batch should not be read");
     sync(&disk, &mut log);
     log.close().unwrap();
     drop(log);
@@ -291,7 +292,7 @@ fn topic_id_file_is_written_atomically() {
         sync(&disk, &mut log);
         let Some(after) = disk.take_crashed_disk() else { continue };
         let (log, _) = reopen(&after, false, Offset::ZERO).unwrap();
-        match log.read_topic_id().expect("no torn file") {
+        match log.read_topic_id().expect("the topic ID file should not be torn") {
             Some(id) => intact += u32::from(id == types::Uuid(7)),
             None => none += 1,
         }
@@ -329,11 +330,11 @@ fn recovery_after_failed_sync_reads_device_not_page_cache() {
         sync(&disk, &mut log);
         let visible_end = log.log_end();
         let (mut after, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
-        assert_eq!(after.log_end(), visible_end, "what a start shows a power cut may not take");
+        assert_eq!(after.log_end(), visible_end, "records visible after a restart should survive a power loss");
         assert_values_match_offsets(&mut after);
         lost += u32::from(visible_end == Offset(2));
     }
-    assert!(lost > 0, "no sync lost anything");
+    assert!(lost > 0, "no failed sync lost data in any run");
 }
 
 #[test]
@@ -356,7 +357,7 @@ fn truncation_with_failed_sync_leaves_no_stale_bytes() {
         assert_eq!(after.log_end(), log.log_end());
         assert_values_match_offsets(&mut after);
     }
-    assert!(undone > 0, "every cut reached the device");
+    assert!(undone > 0, "no truncation was undone in any run");
 }
 
 #[test]
@@ -450,8 +451,10 @@ fn fuzz_only_compaction_may_leave_segment_empty() {
         let config = Arc::new(LogConfig { compact, ..LogConfig::clone(&closed.config) });
         Log::open(Arc::new(disk.clone()), LogOptions { config, ..closed })
     };
-    let Err(LogError::Corrupt { reason, .. }) = open(false) else { panic!("an emptied segment was taken for whole") };
-    assert!(reason.starts_with("it is empty"), "{reason}");
+    let Err(LogError::Corrupt { reason, .. }) = open(false) else {
+        panic!("an emptied segment was accepted as intact")
+    };
+    assert!(reason.starts_with("the segment is empty"), "{reason}");
     let (mut log, _) = open(true).unwrap();
     assert_eq!((log.log_end(), read_all(&mut log, Offset(4)).len()), (end, 3));
 }
@@ -470,8 +473,15 @@ fn segment_emptied_by_compaction_stays_valid_after_policy_change() {
         let values = [Offset(0), Offset(4)].map(|from| read_all(&mut log, from).len());
         Ok::<_, LogError>((values, log.log_end()))
     };
-    assert!(read(3, true, 7).is_err() && read(3, false, 5).is_err(), "the cleaner has not come so far");
-    assert_eq!(read(3, false, 0).unwrap().1, Offset(2), "above the recovery point it was lost in a power cut");
+    assert!(
+        read(3, true, 7).is_err() && read(3, false, 5).is_err(),
+        "a gap beyond the cleaner offset should be an error"
+    );
+    assert_eq!(
+        read(3, false, 0).unwrap().1,
+        Offset(2),
+        "a gap above the recovery point should be truncated as power loss damage"
+    );
     assert_eq!(read(4, true, 7).unwrap(), ([5, 3], Offset(7)));
     for recovery_point in 0..=7 {
         assert_eq!(read(4, false, recovery_point).unwrap(), ([5, 3], Offset(7)), "{recovery_point}");

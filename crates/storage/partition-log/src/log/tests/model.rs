@@ -208,16 +208,19 @@ impl ModelRun {
             drop(open(&self.disk, self.checkpoint, false));
             self.disk = self.disk.crash();
         }
-        self.log = open(&self.disk, self.checkpoint, false).expect("recovery succeeds");
+        self.log = open(&self.disk, self.checkpoint, false).expect("recovery should succeed");
         self.batches.extend(self.failed_batch.take());
         let end = self.log.log_end().0;
         assert!(end >= self.durable_end, "durable up to {}, found up to {end}", self.durable_end);
         assert!(end <= self.end(), "written up to {}, found up to {end}", self.end());
         let start_max = std::mem::take(&mut self.start_max).max(self.start);
-        assert!(self.log.log_start().0 <= start_max, "a start that was not written yet goes back, never on");
+        assert!(
+            self.log.log_start().0 <= start_max,
+            "an uncheckpointed log start offset may move back, but never forward"
+        );
         self.start = self.log.log_start().0;
         self.batches.retain(|batch| batch.end() <= end);
-        assert_eq!(self.end().max(self.start), end, "the end is a batch's");
+        assert_eq!(self.end().max(self.start), end, "the log should end at a batch boundary");
         self.durable_end = self.durable_end.min(end);
         self.disk.fail_after(None);
         self.log.start_epoch(LeaderEpoch(self.epoch));
@@ -242,7 +245,7 @@ impl ModelRun {
         };
         if failed && arg % 4 == 3 {
             let again = self.append(arg);
-            assert!(matches!(again, Err(AppendError::Offline(_))), "R21: nothing is taken after an error");
+            assert!(matches!(again, Err(AppendError::Offline(_))), "R21: no append should be accepted after an error");
             self.failed_batch.take();
             // Only the first attempt may appear, and its values were generated before those of the second.
             return self.crash_and_drop_failed_batch(arg);
@@ -254,7 +257,7 @@ impl ModelRun {
     fn crash_and_drop_failed_batch(&mut self, arg: u16) {
         let end = self.end();
         self.disk = self.disk.crash();
-        self.log = open(&self.disk, self.checkpoint, false).expect("recovery succeeds");
+        self.log = open(&self.disk, self.checkpoint, false).expect("recovery should succeed");
         if self.log.log_end().0 > end {
             self.log.truncate_to(Offset(end)).unwrap();
         }
@@ -352,7 +355,7 @@ impl ModelRun {
                 }
                 at = batch.header.next_offset();
             }
-            assert!(at > before, "nothing is found at {at}, the log ends at {}", self.log.log_end());
+            assert!(at > before, "no records found at {at}, but the log ends at {}", self.log.log_end());
         }
         found
     }

@@ -43,7 +43,7 @@ fn last_five_batches_are_deduplicated_after_clean_restart() {
             let again = send(&mut log, 7, 0, i * 2).unwrap();
             assert_eq!((again.is_duplicate, again.first_offset), (true, first_offsets[i as usize]), "batch {i}");
         }
-        assert_eq!(log.log_end(), end, "nothing was written twice");
+        assert_eq!(log.log_end(), end, "no batch should be written twice");
         for sequence in [4, 18, 15] {
             assert!(matches!(send(&mut log, 7, 0, sequence), Err(AppendError::Producer(_))), "sequence {sequence}");
         }
@@ -61,10 +61,13 @@ fn dedup_window_is_restored_only_from_current_producer_epoch() {
     send(&mut log, 7, 1, 0).unwrap();
     let retained = send(&mut log, 7, 1, 2).unwrap();
     let mut log = restart_cleanly(&disk, log);
-    assert!(matches!(send(&mut log, 7, 1, 4 + 2), Err(AppendError::Producer(_))), "a gap stays a gap");
+    assert!(
+        matches!(send(&mut log, 7, 1, 4 + 2), Err(AppendError::Producer(_))),
+        "a sequence gap should still be rejected"
+    );
     assert_eq!(send(&mut log, 7, 1, 0).unwrap().first_offset, Offset(6));
     assert_eq!(send(&mut log, 7, 1, 2).unwrap().first_offset, retained.first_offset);
-    assert!(matches!(send(&mut log, 7, 0, 6), Err(AppendError::Producer(_))), "the old epoch stays fenced");
+    assert!(matches!(send(&mut log, 7, 0, 6), Err(AppendError::Producer(_))), "the old epoch should still be fenced");
     let entry = log.producers().iter().next().unwrap().1;
     assert_eq!(entry.batches.len(), 2);
 }

@@ -45,7 +45,7 @@ fn only_data_above_recovery_point_is_scanned() {
     let most = written - flushed + 2 * 200;
     assert!(
         recovery.scanned_bytes <= most,
-        "{} bytes of {written} were walked, {most} are new",
+        "scanned {} of {written} bytes; expected at most {most}",
         recovery.scanned_bytes
     );
     assert_values_match_offsets(&mut log);
@@ -104,7 +104,7 @@ fn log_ending_below_recovery_point_is_reported() {
         // Truncate at a batch boundary, so that nothing looks torn.
         disk.overwrite(&path, &full[..(size as usize / batch - 1) * batch * remaining_len.min(1)]);
         let Err(LogError::Corrupt { reason, .. }) = reopen(&disk, false, point) else {
-            panic!("synced records are gone")
+            panic!("missing synced records should be reported as corruption")
         };
         assert!(reason.contains("recovery-point-offset-checkpoint"), "{reason}");
         // As the message suggests, the log opens without the recovery point.
@@ -247,7 +247,7 @@ fn recovery_from_recovery_point_equals_full_recovery() {
         }
         assert!(full_log_state(&part, &mut from_point) == full_log_state(&full, &mut from_start), "seed {seed}, later");
     }
-    assert!(resumed > 150 && spared > 100_000, "{resumed} runs spared {spared} bytes");
+    assert!(resumed > 150 && spared > 100_000, "{resumed} runs resumed the scan and skipped {spared} bytes");
 }
 
 #[test]

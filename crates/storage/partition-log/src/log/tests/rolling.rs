@@ -103,7 +103,11 @@ fn segment_emptied_by_compaction_does_not_block_retention() {
         log.apply_retention(Timestamp(5_000), log.log_end()).unwrap();
         (log.log_start(), log.log_end(), log.segment_count())
     };
-    assert_eq!(retain(&|config| config.retention_ms = 1_000_000), (Offset(0), Offset(3), 4), "nothing is too old");
+    assert_eq!(
+        retain(&|config| config.retention_ms = 1_000_000),
+        (Offset(0), Offset(3), 4),
+        "no segment should have expired"
+    );
     assert_eq!(retain(&|config| config.retention_ms = 10), (Offset(3), Offset(3), 1));
 }
 

@@ -51,7 +51,7 @@ fn log_ending_below_start_offset_restarts_there() {
         assert_eq!((log.log_start(), log.log_end()), (START, Offset(110)));
         assert_eq!(read_all(&mut log, START), (100..110).collect::<Vec<_>>());
         assert_eq!(log.epochs().epoch_for_offset(START), Some(LeaderEpoch(3)));
-        assert_eq!(log.epochs().epoch_for_offset(Offset(0)), None, "epochs of what is gone are gone");
+        assert_eq!(log.epochs().epoch_for_offset(Offset(0)), None, "the epochs of removed records should be removed");
     }
 }
 

@@ -33,7 +33,7 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
     let disk = FaultyMemDisk::new(1);
     let mut log = filled_log(&disk);
     apply_retention(&mut log);
-    assert_eq!(log.local_start(), Offset::ZERO, "nothing is known to be in tiered storage");
+    assert_eq!(log.local_start(), Offset::ZERO, "nothing should be deleted before it is known to be in tiered storage");
     let closed = log.closed_segments(log.log_end()).unwrap();
     assert_eq!(closed[0].base_offset, Offset::ZERO);
     assert!(closed.windows(2).all(|two| two[0].last_offset.0 + 1 == two[1].base_offset.0));
@@ -43,7 +43,11 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
     assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[1].base_offset));
     assert!(matches!(log.read(Offset(0), log.log_end(), 100, true), Err(ReadError::OutOfRange { .. })));
     assert_eq!(read_all(&mut log, closed[1].base_offset).len() as i64, 180 - closed[1].base_offset.0);
-    assert_eq!(log.epochs().entries()[0].start, Offset::ZERO, "they tell whose copies are the log's");
+    assert_eq!(
+        log.epochs().entries()[0].start,
+        Offset::ZERO,
+        "epochs should be kept to identify the log's remote segments"
+    );
 }
 
 #[test]
@@ -83,7 +87,10 @@ fn segment_upload_includes_indexes_snapshot_and_epochs() {
     assert!(crate::ProducerStates::from_snapshot(&producers).is_some());
     assert_eq!((aborted, files.epochs.as_str()), (None, "0\n1\n0 0\n"));
     assert!(log.segment_files(Offset(closed[1].base_offset.0 + 1)).unwrap().is_none());
-    assert!(log.segment_files(closed.last().unwrap().last_offset).unwrap().is_none(), "the active one goes on");
+    assert!(
+        log.segment_files(closed.last().unwrap().last_offset).unwrap().is_none(),
+        "the active segment should not be returned"
+    );
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn flush_before_close_still_writes_final_time_index_entry() {
         log.close().unwrap();
         disk.read(&std::path::Path::new(super::DIR).join("00000000000000000000.timeindex")).unwrap().unwrap()
     };
-    assert_eq!(entries(false).len(), 12, "Kafka closes a segment with its largest timestamp");
+    assert_eq!(entries(false).len(), 12, "a closed segment should index its largest timestamp, as in Kafka");
     assert_eq!(entries(true), entries(false));
 }
 
@@ -118,7 +118,7 @@ fn max_timestamp_ignores_deleted_records() {
         assert_eq!(newest(&mut log, start as i64), Some(expected), "again");
     }
     append_with_timestamps(&mut log, &[3_000, 3_950]);
-    assert_eq!(newest(&mut log, 8), Some((3_950, 10)), "what is appended since counts");
+    assert_eq!(newest(&mut log, 8), Some((3_950, 10)), "later appends should be included");
     let end = log.log_end().0;
     assert_eq!(newest(&mut log, end), None);
     log.roll().unwrap();

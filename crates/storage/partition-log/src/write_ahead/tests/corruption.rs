@@ -26,7 +26,11 @@ fn replay_block_count(disk: &FaultyMemDisk, bytes: &[u8]) -> Result<u64, LogErro
     drop(disk.open(&path(), OpenMode::Write).unwrap());
     disk.overwrite(&path(), bytes);
     let replayed = replay(disk, Path::new("/d")).map(|replayed| replayed.blocks);
-    assert_eq!(disk.read(&path()).unwrap().is_some(), replayed.is_err(), "what is damaged is left as it is");
+    assert_eq!(
+        disk.read(&path()).unwrap().is_some(),
+        replayed.is_err(),
+        "the file should be kept only if replay fails"
+    );
     replayed
 }
 
@@ -125,7 +129,7 @@ fn many_torn_headers_take_a_bounded_number_of_passes() {
         bad[at + 24..at + 28].copy_from_slice(&len.to_be_bytes());
     }
     let error = find_live_blocks(&path(), &bad, true).err().expect("refused");
-    assert!(error.to_string().contains("than a power cut leaves"), "{error}");
+    assert!(error.to_string().contains("than a power loss can explain"), "{error}");
 }
 
 #[test]

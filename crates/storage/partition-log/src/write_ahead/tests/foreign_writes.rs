@@ -107,7 +107,7 @@ fn log_only_truncated_by_another_program_is_restored() {
             );
         }
     }
-    assert!(back > 0, "nothing was ever cut");
+    assert!(back > 0, "no run lost records from a segment");
 }
 
 #[test]
@@ -153,7 +153,9 @@ fn bit_flip_in_topic_id_does_not_drop_write_ahead_records() {
     drop(logs);
     let path = dir(0).join("partition.metadata");
     disk.open(&path, OpenMode::Truncate).unwrap();
-    let Err(LogError::Malformed { reason, .. }) = replay(&disk, Path::new("/d")) else { panic!("records are dropped") };
+    let Err(LogError::Malformed { reason, .. }) = replay(&disk, Path::new("/d")) else {
+        panic!("replay should fail instead of dropping records")
+    };
     assert!(reason.contains(&format!("`topic_id: {}`", Uuid(1))), "{reason}");
     assert!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_some());
 }

@@ -286,7 +286,7 @@ impl ModelRun {
             if attempt == 0 && arg.is_multiple_of(3) {
                 self.disk.schedule_power_loss(u64::from(arg % 40));
             }
-            self.open_all().map_err(|error| format!("recovery fails: {error}"))?;
+            self.open_all().map_err(|error| format!("recovery failed: {error}"))?;
             let crashed = self.disk.take_crashed_disk();
             match crashed {
                 Some(crashed) if attempt == 0 => self.disk = crashed,
@@ -336,13 +336,13 @@ impl ModelRun {
         let (start, end) = (log.log_start().0 as usize, log.log_end().0 as usize);
         let dir = &known.dir_name;
         if end < known.acked_count {
-            return Err(format!("{dir}: confirmed up to {}, found up to {end}", known.acked_count));
+            return Err(format!("{dir}: acknowledged up to {}, found up to {end}", known.acked_count));
         }
         let found = values(&mut log);
         let is = |written: &[i64]| end <= written.len() && found == written[start.min(end)..end];
         let is_before = is(&known.previous_values);
         if !is(&known.values) && !is_before {
-            return Err(format!("{dir}: found {found:?} from {start} on, written was {:?}", known.values));
+            return Err(format!("{dir}: found {found:?} from offset {start}, but wrote {:?}", known.values));
         }
         if !is(&known.values) {
             known.values = known.previous_values.clone();
@@ -438,7 +438,7 @@ fn negative_controls_are_caught() {
         DisabledMechanism::NoRetire,
         DisabledMechanism::NoTruncationRecords,
     ] {
-        assert!(is_caught(broken), "{broken:?} is not seen by the test above");
+        assert!(is_caught(broken), "the model test does not detect {broken:?}");
     }
 }
 

@@ -20,7 +20,7 @@ fn main() {
             let schema = SuppliedSchema::new(Some("Ride".to_owned()), SchemaType::Avro, RIDE.to_owned());
             let subject = SubjectNameStrategy::TopicNameStrategyWithSchema(topic.clone(), false, schema);
             let ride = vec![("city", Value::String(arguments[2].clone())), ("km", Value::Int(7))];
-            let bytes = encoder.encode(ride, &subject).expect("a ride is written");
+            let bytes = encoder.encode(ride, &subject).expect("the ride should encode");
             let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
             println!("{topic} {hex}");
         }
@@ -28,16 +28,16 @@ fn main() {
     }
     let decoder = AvroDecoder::new(settings);
     for line in std::io::stdin().lines() {
-        let line = line.expect("a line");
-        let (_, hex) = line.split_once(' ').expect("a topic and a value");
+        let line = line.expect("stdin should be readable");
+        let (_, hex) = line.split_once(' ').expect("each line should have a topic and a value");
         let digits = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex"));
         let bytes: Vec<u8> = digits.collect();
-        let Value::Record(fields) = decoder.decode(Some(&bytes)).expect("a ride is read").value else {
-            panic!("no record")
+        let Value::Record(fields) = decoder.decode(Some(&bytes)).expect("the ride should decode").value else {
+            panic!("the value is not a record")
         };
         match fields.as_slice() {
             [(_, Value::String(city)), (_, Value::Int(km))] => println!("{{\"city\":\"{city}\",\"km\":{km}}}"),
-            other => panic!("no ride: {other:?}"),
+            other => panic!("not a ride: {other:?}"),
         }
     }
 }

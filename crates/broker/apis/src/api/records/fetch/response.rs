@@ -147,7 +147,7 @@ fn partition_data(
             let got = slice
                 .file
                 .read_at(&mut bytes, slice.position)
-                .map_err(|error| format!("log segment cannot be read: {error}"))?;
+                .map_err(|error| format!("failed to read the log segment: {error}"))?;
             bytes.truncate(got);
             Records::Bytes(Cow::Owned(bytes))
         }

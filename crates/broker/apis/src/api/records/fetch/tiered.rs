@@ -64,7 +64,7 @@ pub(super) async fn fetch_remote(
                 let broken = |_| {
                     ApiError::new(
                         ErrorCode::UnknownServerError,
-                        "internal error: a tiered storage read broke an invariant",
+                        "internal error: a tiered storage read violated an invariant",
                     )
                 };
                 let error = failed.map_err(broken).and_then(|read| read.map(drop)).err();

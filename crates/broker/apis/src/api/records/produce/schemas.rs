@@ -96,6 +96,6 @@ fn validate_records(
     }
     // Let corruption in transit be reported as such, so that the producer retries the batch.
     let first = record_errors.first().filter(|_| batch.verify_crc().is_ok())?;
-    let message = format!("a record of {} is refused: {}", partition.tp, first.1);
+    let message = format!("a record for {} was rejected: {}", partition.tp, first.1);
     Some(BatchRejection { code: ErrorCode::InvalidRecord, message, record_errors })
 }

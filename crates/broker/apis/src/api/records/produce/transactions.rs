@@ -110,5 +110,5 @@ fn error_for_version(code: ErrorCode, version: i16) -> ApiError {
         code if is_transient_error(code) => ErrorCode::NotEnoughReplicas,
         code => code,
     };
-    ApiError::new(client_code, format!("the transaction's coordinator does not admit the partition: {code}"))
+    ApiError::new(client_code, format!("the transaction coordinator rejected the partition: {code}"))
 }

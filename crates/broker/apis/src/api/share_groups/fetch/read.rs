@@ -43,7 +43,7 @@ impl Source {
     pub(super) fn read_at(&self, at: usize, buffer: &mut [u8]) -> Result<usize, ApiError> {
         match self {
             Source::Local(slice) => slice.file.read_at(buffer, slice.position + at as u64).map_err(|error| {
-                ApiError::new(ErrorCode::KafkaStorageError, format!("log segment cannot be read: {error}"))
+                ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read the log segment: {error}"))
             }),
             Source::Remote { records, start, .. } => Ok(records.read_at(start + at, buffer)),
         }

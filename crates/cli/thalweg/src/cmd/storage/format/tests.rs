@@ -45,17 +45,20 @@ fn error_message(result: Result<(), Failure>) -> String {
 fn standalone_format_writes_kafka_compatible_files() {
     let scratch = TempDir::new("format-standalone");
     run(&args(properties(&scratch, BOOTSTRAP_SERVERS))).expect("formats");
-    let meta =
-        |dir: &str| MetaProperties::load(&RealDisk::new(), &scratch.join(dir)).expect("reads").expect("is formatted");
+    let meta = |dir: &str| {
+        MetaProperties::load(&RealDisk::new(), &scratch.join(dir))
+            .expect("reads")
+            .expect("the directory should be formatted")
+    };
     let (a, b) = (meta("a"), meta("b"));
     assert_eq!((a.cluster_id.as_str(), a.node_id), (CLUSTER, 7));
     assert_ne!(a.directory_id, b.directory_id);
     let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
-    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("a snapshot");
+    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("the snapshot should decode");
     assert_eq!(snapshot.kraft_version, 1);
-    let voters = snapshot.voters.expect("a dynamic quorum").voters;
+    let voters = snapshot.voters.expect("a dynamic quorum should have voters").voters;
     assert_eq!((voters.len(), voters[0].node.0, Some(voters[0].directory_id)), (1, 7, a.directory_id));
-    let (record, _) = MetadataRecord::decode_frame(&snapshot.frames[0]).expect("a record");
+    let (record, _) = MetadataRecord::decode_frame(&snapshot.frames[0]).expect("the record should decode");
     assert!(format!("{record:?}").contains("\"metadata.version\", feature_level: 33"), "{record:?}");
     assert!(!scratch.join("b/__cluster_metadata-0").exists());
 }
@@ -66,7 +69,9 @@ fn set_overrides_the_config_file() {
     let scratch = TempDir::new("format-set");
     let set = vec![("node.id".to_owned(), "9".to_owned())];
     run(&FormatArgs { set, ..args(properties(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
-    let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a")).expect("reads").expect("is formatted");
+    let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a"))
+        .expect("reads")
+        .expect("the directory should be formatted");
     assert_eq!(meta.node_id, 9);
 }
 
@@ -75,8 +80,9 @@ fn formatting_twice_requires_ignore_formatted() {
     let scratch = TempDir::new("format-twice");
     let config = properties(&scratch, BOOTSTRAP_SERVERS);
     run(&args(config.clone())).expect("formats");
-    assert!(error_message(run(&args(config.clone()))).contains("is formatted already"));
-    run(&FormatArgs { ignore_formatted: true, ..args(config.clone()) }).expect("leaves it");
+    assert!(error_message(run(&args(config.clone()))).contains("is already formatted"));
+    run(&FormatArgs { ignore_formatted: true, ..args(config.clone()) })
+        .expect("formatted directories should be skipped");
     let other = "AAAAAAAAQACAAAAAAAAAAQ".to_owned();
     let rejected = run(&FormatArgs { ignore_formatted: true, cluster_id: other, ..args(config) });
     assert!(error_message(rejected).contains("belongs to cluster"));
@@ -87,7 +93,7 @@ fn conflicting_quorum_and_feature_options_are_rejected() {
     let scratch = TempDir::new("format-options");
     let dynamic = properties(&scratch, BOOTSTRAP_SERVERS);
     let none = FormatArgs { standalone: false, ..args(dynamic.clone()) };
-    assert!(error_message(run(&none)).contains("one of --standalone"));
+    assert!(error_message(run(&none)).contains("specify --standalone"));
     let features =
         |feature: &str, level| FormatArgs { feature: vec![(feature.to_owned(), level)], ..args(dynamic.clone()) };
     assert!(error_message(run(&features("kraft.version", 0))).contains("needs level 1"));
@@ -96,7 +102,7 @@ fn conflicting_quorum_and_feature_options_are_rejected() {
     let both = FormatArgs { release_version: Some("4.0".to_owned()), ..features("metadata.version", 33) };
     assert!(error_message(run(&both)).contains("either"));
     let fixed = properties(&scratch, "controller.quorum.voters=7@127.0.0.1:9093");
-    assert!(error_message(run(&args(fixed.clone()))).contains("controller.quorum.voters is set"));
+    assert!(error_message(run(&args(fixed.clone()))).contains("cannot be used with controller.quorum.voters"));
     run(&FormatArgs { standalone: false, release_version: Some("3.7".to_owned()), ..args(fixed) }).expect("formats");
 }
 
@@ -104,12 +110,12 @@ fn conflicting_quorum_and_feature_options_are_rejected() {
 #[test]
 fn server_formats_fresh_volume_but_not_non_empty_directory() {
     let scratch = TempDir::new("format-volume");
-    let config = load_config(&properties(&scratch, BOOTSTRAP_SERVERS), &[]).expect("a configuration");
-    std::fs::create_dir_all(scratch.join("b/lost+found")).expect("a volume");
-    std::fs::create_dir_all(scratch.join("a/letters")).expect("a folder");
+    let config = load_config(&properties(&scratch, BOOTSTRAP_SERVERS), &[]).expect("the configuration should be valid");
+    std::fs::create_dir_all(scratch.join("b/lost+found")).expect("lost+found should be created");
+    std::fs::create_dir_all(scratch.join("a/letters")).expect("the directory should be created");
     let rejected = format_empty(&config).map(drop);
     assert!(error_message(rejected).contains("a is neither empty nor formatted"));
-    std::fs::remove_dir(scratch.join("a/letters")).expect("an empty folder");
+    std::fs::remove_dir(scratch.join("a/letters")).expect("the directory should be removed");
     assert!(format_empty(&config).is_ok_and(|formatted| formatted));
     assert!(scratch.join("b/lost+found").is_dir() && scratch.join("b/meta.properties").is_file());
 }
@@ -122,12 +128,14 @@ fn initial_controllers_set_voters_and_directory_id() {
     run(&FormatArgs { standalone: false, initial_controllers: Some(named.to_owned()), ..args(config) })
         .expect("formats");
     let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
-    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("a snapshot");
-    let voters = snapshot.voters.expect("a dynamic quorum").voters;
+    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("the snapshot should decode");
+    let voters = snapshot.voters.expect("a dynamic quorum should have voters").voters;
     let formatted = voters.iter().map(|voter| {
         format!("{}@{}:{}:{}", voter.node, voter.endpoints[0].host, voter.endpoints[0].port, voter.directory_id)
     });
     assert_eq!(formatted.collect::<Vec<_>>().join(","), named);
-    let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a")).expect("reads").expect("is formatted");
+    let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a"))
+        .expect("reads")
+        .expect("the directory should be formatted");
     assert_eq!(meta.directory_id, Some(voters[0].directory_id));
 }

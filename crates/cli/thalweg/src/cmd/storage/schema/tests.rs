@@ -27,7 +27,7 @@ fn every_field_type_in_the_schemas_is_supported() {
             let element = field.kind.trim_start_matches("[]");
             let is_known = PRIMITIVE_TYPES.contains(&element)
                 || message.structs.get(element).is_some_and(|fields| !fields.is_empty());
-            assert!(is_known, "{}.{} is a {}", message.name, field.name, field.kind);
+            assert!(is_known, "{}.{} has unknown type {}", message.name, field.name, field.kind);
         }
     }
 }

@@ -47,7 +47,7 @@ fn decreasing_offsets_and_torn_writes_are_detected() {
     assert!(back[0].contains("out of order after 7"), "{back:?}");
     let valid = [batch(0, 3), batch(3, 2)].concat();
     let torn = segment_errors(&valid[..valid.len() - 1]);
-    assert!(torn[0].contains("longer than"), "{torn:?}");
+    assert!(torn[0].contains("incomplete batch: its size is"), "{torn:?}");
 }
 
 #[test]
@@ -66,5 +66,5 @@ fn truncated_index_is_detected() {
 #[test]
 fn directory_without_segments_is_an_error() {
     let result = run(&TempDir::new("verify-none"), Format::Text);
-    assert!(matches!(result, Err(Failure::Message(reason)) if reason.contains("has no segment to check")));
+    assert!(matches!(result, Err(Failure::Message(reason)) if reason.contains("has no segments to verify")));
 }

@@ -8,7 +8,8 @@ const KERNEL_TLS_ENABLED: (&str, &str) = ("thalweg.ssl.kernel.enable", "true");
 
 /// Returns whether the kernel supports TLS. Call it after a handshake, because the first one may load the module.
 fn kernel_has_tls() -> bool {
-    let protocols = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_available_ulp").expect("Linux lists them");
+    let protocols = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_available_ulp")
+        .expect("the kernel should list its upper layer protocols");
     protocols.split_whitespace().any(|protocol| protocol == "tls")
 }
 
@@ -47,14 +48,25 @@ async fn every_cipher_supports_frames_and_sendfile() {
                 let mut stream = alice.connect("localhost", running.connect().await).await.expect("TLS begins");
                 // With TLS 1.3, this reaches the socket before the listener has read the end of the handshake.
                 stream.write_all(&with_size_prefix(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
-                assert_eq!(read(&mut stream).await.expect("an echo")[1..], content[..200_000], "{suite}");
+                assert_eq!(
+                    read(&mut stream).await.expect("the echo should arrive")[1..],
+                    content[..200_000],
+                    "{suite}"
+                );
                 let ranges = [(Arc::clone(&file) as Arc<dyn SendFile>, 5, 2_500_000), (os_file(&content), 0, 10)];
                 let expected = set_up_response(&service, &[10, 3, 0], &ranges, &content);
                 stream.write_all(&with_size_prefix(b"f")).await.expect("writes");
-                assert!(read(&mut stream).await.expect("files") == expected, "{suite}: the files are not in order");
+                assert!(
+                    read(&mut stream).await.expect("files") == expected,
+                    "{suite}: the file ranges in the response are wrong"
+                );
             })
             .await;
-            assert_eq!(file.1.load(Ordering::Relaxed) > 0, kernel_has_tls(), "{suite}: sent by sendfile");
+            assert_eq!(
+                file.1.load(Ordering::Relaxed) > 0,
+                kernel_has_tls(),
+                "{suite}: sendfile should be used only with kernel TLS"
+            );
             assert_eq!(*service.cert_subjects.borrow(), [Some("CN=alice".to_owned())]);
         }
     }
@@ -74,8 +86,8 @@ async fn close_notify_is_answered_after_pending_responses() {
             // The socket stays open, so only the alert signals the close.
             stream.get_mut().1.send_close_notify();
             stream.flush().await.expect("writes");
-            assert_eq!(read(&mut stream).await.expect("an echo"), b"e!");
-            assert_eq!(stream.read(&mut [0]).await.expect("without the listener's alert this is an error"), 0);
+            assert_eq!(read(&mut stream).await.expect("the echo should arrive"), b"e!");
+            assert_eq!(stream.read(&mut [0]).await.expect("the listener should send close_notify"), 0);
         },
     )
     .await;
@@ -91,11 +103,15 @@ async fn key_update_request_does_not_hang_client() {
         async |running: RunningListener| {
             let client = client(&dir, None);
             let mut stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
-            let TlsStream::Client(client_stream) = &mut stream else { panic!("it is a client") };
-            client_stream.get_mut().1.refresh_traffic_keys().expect("TLS 1.3 has that");
+            let TlsStream::Client(client_stream) = &mut stream else { panic!("expected a client stream") };
+            client_stream.get_mut().1.refresh_traffic_keys().expect("TLS 1.3 should support key updates");
             stream.write_all(&with_size_prefix(b"e!")).await.expect("writes");
-            assert_eq!(read(&mut stream).await.is_err(), kernel_has_tls(), "the kernel ends it, rustls answers");
-            assert_eq!(send_echo(&running, &client, "localhost").await.expect("it connects again"), b"e!");
+            assert_eq!(
+                read(&mut stream).await.is_err(),
+                kernel_has_tls(),
+                "a key update should close the connection only with kernel TLS"
+            );
+            assert_eq!(send_echo(&running, &client, "localhost").await.expect("the client should reconnect"), b"e!");
         },
     )
     .await;
@@ -104,15 +120,17 @@ async fn key_update_request_does_not_hang_client() {
 /// The kernel can only take over if rustls has read the handshake and nothing after it.
 #[tokio::test]
 async fn handshake_reads_one_tls_record_at_a_time() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let mut sender = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("a connection");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("the listener should bind");
+    let mut sender = TcpStream::connect(listener.local_addr().expect("the listener should have an address"))
+        .await
+        .expect("the client should connect");
     let records = [[22, 3, 3, 0, 2, 7, 7], [23, 3, 3, 0, 2, 8, 8]].concat();
     sender.write_all(&records).await.expect("writes");
-    let mut below = ReadAheadSocket::with_record_reads(listener.accept().await.expect("a connection").0);
+    let mut below = ReadAheadSocket::with_record_reads(listener.accept().await.expect("the client should connect").0);
     let mut buffer = [0; 100];
-    assert_eq!(below.read(&mut buffer).await.expect("a header"), 5);
-    assert_eq!(below.read(&mut buffer[5..]).await.expect("the rest"), 2);
+    assert_eq!(below.read(&mut buffer).await.expect("the record header should be read"), 5);
+    assert_eq!(below.read(&mut buffer[5..]).await.expect("the record body should be read"), 2);
     assert!(below.enable_read_ahead());
-    below.into_socket().read_exact(&mut buffer[7..14]).await.expect("the second record is still there");
+    below.into_socket().read_exact(&mut buffer[7..14]).await.expect("the second record should still be in the socket");
     assert_eq!(buffer[..14], records);
 }

@@ -5,7 +5,8 @@ use crate::groups::consumer::tests_support::image;
 use crate::groups::consumer::{ConsumerGroup, LEAVE, MemberState, STATIC_LEAVE_EPOCH, State};
 use crate::settings::{BoundedConfig, MigrationPolicy};
 use crate::testing::{Harness, TestHeartbeat, TestJoin, code, join_heartbeat, join_request, plain_heartbeat};
-use crate::{Group, Record, Settings, consumer_protocol};
+use crate::{Group, Record, Settings};
+use protocol::consumer_protocol;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::messages::consumer_protocol_subscription as subscription;
 use types::{ErrorCode, Uuid};
@@ -31,7 +32,7 @@ fn subscription_bytes(owned: &[i32]) -> &'static [u8] {
         owned_partitions: if owned.is_empty() { Vec::new() } else { owned_partitions },
         ..Default::default()
     };
-    consumer_protocol::subscription_bytes(&value, 3).expect("it fits").leak()
+    consumer_protocol::subscription_bytes(&value, 3).expect("the subscription should encode").leak()
 }
 
 fn assigned(partitions: &[i32]) -> Vec<u8> {
@@ -39,11 +40,11 @@ fn assigned(partitions: &[i32]) -> Vec<u8> {
         assigned_partitions: vec![TopicPartition { topic: "t".into(), partitions: partitions.to_vec() }],
         ..Default::default()
     };
-    consumer_protocol::assignment_bytes(&value, 3).expect("it fits")
+    consumer_protocol::assignment_bytes(&value, 3).expect("the subscription should encode")
 }
 
 fn partitions(bytes: &[u8]) -> Vec<i32> {
-    let topics = consumer_protocol::assigned_partitions(bytes).expect("an assignment");
+    let topics = consumer_protocol::assigned_partitions(bytes).expect("the assignment should decode");
     topics.into_iter().flat_map(|(_, partitions)| partitions).collect()
 }
 
@@ -54,14 +55,14 @@ fn join_with_owned(member: &str, owned: &[i32]) -> TestJoin {
 fn classic(world: &Harness) -> &ClassicGroup {
     match world.shard.machine().group("g") {
         Some(Group::Classic(group)) => group,
-        other => panic!("no classic group: {other:?}"),
+        other => panic!("expected a classic group, got {other:?}"),
     }
 }
 
 fn consumer_group(world: &Harness) -> &ConsumerGroup {
     match world.shard.machine().group("g") {
         Some(Group::Consumer(group, _)) => group,
-        other => panic!("no consumer group: {other:?}"),
+        other => panic!("expected a consumer group, got {other:?}"),
     }
 }
 
@@ -78,22 +79,30 @@ fn setup_classic_group(world: &mut Harness) -> (String, i32) {
 /// member's ID and the epoch.
 fn setup_mixed_group(world: &mut Harness) -> (String, i32) {
     let (id, generation) = setup_classic_group(world);
-    let joined = world.consumer_heartbeat(&join_heartbeat("m")).expect("the group is upgraded");
+    let joined = world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be upgraded");
     assert_eq!(joined.member_epoch, generation + 1);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
     let again = world.join(&join_with_owned(&id, &[0, 1, 2, 3, 4, 5]));
     let again = world.join_response(again);
-    assert_eq!((again.error_code, again.generation_id), (0, generation), "it has partitions to give up first");
+    assert_eq!(
+        (again.error_code, again.generation_id),
+        (0, generation),
+        "the member should revoke partitions before its epoch advances"
+    );
     let synced = world.sync(&id, generation, &[]);
     let retained = partitions(&world.sync_response(synced).1);
     assert_eq!(retained.len(), 3);
-    assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress, "it shall join when it has");
+    assert_eq!(
+        world.heartbeat(&id, None, generation),
+        ErrorCode::RebalanceInProgress,
+        "the member should be told to rejoin after revoking"
+    );
     let again = world.join(&join_with_owned(&id, &retained));
     let epoch = world.join_response(again).generation_id;
     assert_eq!(epoch, generation + 1);
     let synced = world.sync(&id, epoch, &[]);
     assert_eq!(partitions(&world.sync_response(synced).1), retained);
-    let got = world.consumer_heartbeat(&plain_heartbeat("m", epoch)).expect("the partitions are free");
+    let got = world.consumer_heartbeat(&plain_heartbeat("m", epoch)).expect("the partitions should be released");
     assert_eq!(got.assignment.map(|got| got.topic_partitions[0].partitions.len()), Some(3));
     assert_eq!(consumer_group(world).state(), State::Stable);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
@@ -110,7 +119,7 @@ fn classic_group_with_member_upgrades_online() {
     );
     let before = consumer_group(&world).clone();
     world.reload();
-    assert_eq!(consumer_group(&world), &before, "the log says all of it");
+    assert_eq!(consumer_group(&world), &before, "reloading should restore the same state");
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
     assert_eq!(
         world.describe_consumer("g").members.iter().map(|member| member.member_type).collect::<Vec<_>>(),
@@ -123,7 +132,7 @@ fn upgrade_records_are_in_kafka_order() {
     let mut world = new_harness();
     setup_classic_group(&mut world);
     let mark = world.log.len();
-    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group is upgraded");
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be upgraded");
     let [old, member, epoch, target, member_target, current, ..] = &world.log[mark..] else {
         panic!("{:?}", &world.log[mark..])
     };
@@ -142,8 +151,8 @@ fn upgrade_tells_waiting_members_to_rejoin() {
     let mut world = new_harness();
     let (id, generation) = setup_classic_group(&mut world);
     let (_, second) = world.join_new(&join_with_owned("", &[]));
-    assert!(world.is_pending(second), "the first has not joined");
-    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group is upgraded");
+    assert!(world.is_pending(second), "the join should wait for the first member");
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be upgraded");
     assert_eq!(code(world.join_response(second).error_code), ErrorCode::RebalanceInProgress);
     assert_eq!(consumer_group(&world).members().len(), 3);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
@@ -154,15 +163,19 @@ fn group_downgrades_when_last_consumer_member_leaves() {
     let mut world = new_harness();
     let (id, epoch) = setup_mixed_group(&mut world);
     let mark = world.log.len();
-    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("it leaves");
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("the member should leave");
     assert!(matches!(world.log.last(), Some(Record::Classic(_, Some(_)))));
     assert!(world.log[mark..].iter().filter(|record| record.is_tombstone()).count() == 9);
     assert_eq!(classic(&world).state(), classic::State::PreparingRebalance);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::RebalanceInProgress);
-    assert_eq!(world.commit_offset(&id, epoch, 0, 5), ErrorCode::None, "before it joins it commits what it has");
+    assert_eq!(
+        world.commit_offset(&id, epoch, 0, 5),
+        ErrorCode::None,
+        "the member should be able to commit before rejoining"
+    );
     let again = world.join(&join_with_owned(&id, &[]));
     let again = world.join_response(again);
-    assert_eq!((again.generation_id, again.members.len()), (epoch + 1, 1), "it leads again");
+    assert_eq!((again.generation_id, again.members.len()), (epoch + 1, 1), "the member should be the leader again");
     let synced = world.sync(&id, epoch + 1, &[(&id, &assigned(&[0, 1, 2, 3, 4, 5]))]);
     assert_eq!(partitions(&world.sync_response(synced).1).len(), 6);
 }
@@ -171,12 +184,12 @@ fn group_downgrades_when_last_consumer_member_leaves() {
 fn downgraded_group_survives_coordinator_failover() {
     let mut world = new_harness();
     let (id, epoch) = setup_mixed_group(&mut world);
-    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("it leaves");
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("the member should leave");
     world.reload();
     assert_eq!((classic(&world).state(), classic(&world).generation()), (classic::State::Stable, epoch));
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.sync_response(synced).1).len(), 3, "what it had");
+    assert_eq!(partitions(&world.sync_response(synced).1).len(), 3, "the member should keep its partitions");
 }
 
 #[test]
@@ -207,7 +220,7 @@ fn migration_policy_controls_upgrade_and_downgrade() {
             assert_eq!(error.code, ErrorCode::GroupIdNotFound);
         }
         let mut world = Harness::with_image(settings(policy), image());
-        world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
+        world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
         let joined = world.join(&join_with_owned("", &[]));
         let joined = world.join_response(joined);
         if policy == MigrationPolicy::Disabled {
@@ -216,8 +229,8 @@ fn migration_policy_controls_upgrade_and_downgrade() {
         }
         assert_eq!(code(joined.error_code), ErrorCode::MemberIdRequired);
         let joined = world.join(&join_with_owned(&joined.member_id, &[]));
-        assert_eq!(world.join_response(joined).error_code, 0, "a member of either protocol may join");
-        world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("it leaves");
+        assert_eq!(world.join_response(joined).error_code, 0, "a member of either protocol should be able to join");
+        world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("the member should leave");
         assert_eq!(matches!(world.shard.machine().group("g"), Some(Group::Classic(_))), down, "{policy:?}");
     }
 }
@@ -228,7 +241,10 @@ fn non_upgradable_group_is_left_unchanged() {
     let other = world.join(&TestJoin { protocol_type: "connect", version: 3, ..join_request("") });
     drop(world.join_response(other));
     assert_eq!(
-        world.consumer_heartbeat(&join_heartbeat("m")).expect_err("they are no consumers").code,
+        world
+            .consumer_heartbeat(&join_heartbeat("m"))
+            .expect_err("a group of non-consumers should not be upgraded")
+            .code,
         ErrorCode::GroupIdNotFound
     );
     let mut world = self::new_harness();
@@ -241,7 +257,9 @@ fn non_upgradable_group_is_left_unchanged() {
     let synced = world.sync(&id, generation, &[(&id, &with_data)]);
     assert_eq!(world.sync_response(synced).0, ErrorCode::None);
     let mark = world.log.len();
-    let error = world.consumer_heartbeat(&join_heartbeat("m")).expect_err("its words would be lost");
+    let error = world
+        .consumer_heartbeat(&join_heartbeat("m"))
+        .expect_err("the upgrade should fail because user data would be lost");
     assert!(error.message.contains("custom assignor"), "{error}");
     assert_eq!((world.log.len(), world.heartbeat(&id, None, generation)), (mark, ErrorCode::None));
     let mut world = self::new_harness();
@@ -250,7 +268,7 @@ fn non_upgradable_group_is_left_unchanged() {
     assert!(
         world
             .consumer_heartbeat(&join_heartbeat("m"))
-            .expect_err("`r` is no subscription")
+            .expect_err("the upgrade should fail because `r` is not a valid subscription")
             .message
             .contains("malformed")
     );
@@ -265,16 +283,19 @@ fn classic_member_metadata_must_fit_in_a_record() {
         user_data: Some(vec![0; 20 << 20].into()),
         ..Default::default()
     };
-    let wordy: &'static [u8] = consumer_protocol::subscription_bytes(&value, 3).expect("it fits").leak();
+    let wordy: &'static [u8] =
+        consumer_protocol::subscription_bytes(&value, 3).expect("the subscription should encode").leak();
     let wordy = TestJoin { protocols: vec![("range", wordy)], ..join_request("") };
     let mut world = new_harness();
     let (id, ticket) = world.join_new(&wordy);
     let generation = world.join_response(ticket).generation_id;
-    let error = world.consumer_heartbeat(&join_heartbeat("m")).expect_err("it cannot be written down");
-    assert!(error.message.contains("too much for a record"), "{error}");
+    let error = world
+        .consumer_heartbeat(&join_heartbeat("m"))
+        .expect_err("the upgrade should fail because the record is too large");
+    assert!(error.message.contains("too large to fit in a record"), "{error}");
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::None);
     let mut world = self::new_harness();
-    world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     let joined = world.join(&TestJoin { version: 3, ..wordy });
     assert_eq!(code(world.join_response(joined).error_code), ErrorCode::UnknownServerError);
     assert!(world.log.iter().all(|record| record.encoded_len() < 1 << 20));
@@ -286,10 +307,17 @@ fn classic_members_are_fenced_by_generation_and_protocol() {
     let (id, epoch) = setup_mixed_group(&mut world);
     assert_eq!(world.heartbeat(&id, None, epoch - 1), ErrorCode::IllegalGeneration);
     assert_eq!(world.heartbeat("stranger", None, epoch), ErrorCode::UnknownMemberId);
-    assert_eq!(world.heartbeat("m", None, epoch), ErrorCode::UnknownMemberId, "it speaks the other protocol");
+    assert_eq!(
+        world.heartbeat("m", None, epoch),
+        ErrorCode::UnknownMemberId,
+        "a consumer protocol member should not be able to send Heartbeat"
+    );
     let stale = world.sync(&id, epoch - 1, &[]);
     assert_eq!(world.sync_response(stale).0, ErrorCode::IllegalGeneration);
-    let mine = *consumer_group(&world).members()[&id].assigned[&TOPIC_T].keys().next().expect("it has three");
+    let mine = *consumer_group(&world).members()[&id].assigned[&TOPIC_T]
+        .keys()
+        .next()
+        .expect("the member should own partitions");
     assert_eq!(world.commit_offset(&id, epoch, mine, 5), ErrorCode::None);
     assert_eq!(world.commit_offset(&id, epoch + 1, mine, 6), ErrorCode::IllegalGeneration);
     assert_eq!(world.commit_offset(&id, epoch - 2, mine, 7), ErrorCode::IllegalGeneration);
@@ -308,22 +336,30 @@ fn classic_members_are_fenced_by_generation_and_protocol() {
 fn classic_member_is_removed_after_join_or_sync_timeout() {
     let mut world = new_harness();
     let (id, generation) = setup_classic_group(&mut world);
-    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group is upgraded");
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be upgraded");
     for _ in 0..11 {
         assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
         world.advance_ms(5_500);
-        world.consumer_heartbeat(&plain_heartbeat("m", generation + 1)).expect("it goes on");
+        world.consumer_heartbeat(&plain_heartbeat("m", generation + 1)).expect("the heartbeat should succeed");
     }
-    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["m"], "it never joined again");
+    assert_eq!(
+        consumer_group(&world).members().keys().collect::<Vec<_>>(),
+        ["m"],
+        "the member that never rejoined should be removed"
+    );
     let late = world.join(&join_with_owned("late", &[]));
     assert_eq!(world.join_response(late).error_code, 0);
     for _ in 0..8 {
         world.advance_ms(8_000);
         world.heartbeat("late", None, consumer_group(&world).members().get("late").map_or(0, |late| late.epoch));
         let epoch = consumer_group(&world).members()["m"].epoch;
-        world.consumer_heartbeat(&plain_heartbeat("m", epoch)).expect("it goes on");
+        world.consumer_heartbeat(&plain_heartbeat("m", epoch)).expect("the heartbeat should succeed");
     }
-    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["m"], "it never asked for its assignment");
+    assert_eq!(
+        consumer_group(&world).members().keys().collect::<Vec<_>>(),
+        ["m"],
+        "the member that never sent SyncGroup should be removed"
+    );
 }
 
 #[test]
@@ -336,16 +372,16 @@ fn classic_member_expires_after_its_own_session_timeout() {
     assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["m"]);
     let all = world
         .consumer_heartbeat(&plain_heartbeat("m", epoch))
-        .expect("it goes on")
+        .expect("the heartbeat should succeed")
         .assignment
-        .expect("it gets everything");
+        .expect("the member should get all partitions");
     assert_eq!(all.topic_partitions[0].partitions.len(), 6);
 }
 
 #[test]
 fn classic_member_rejoins_when_its_partitions_are_released() {
     let mut world = new_harness();
-    world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     let id = {
         let first = world.join(&join_with_owned("", &[]));
         world.join_response(first).member_id.to_string()
@@ -355,17 +391,25 @@ fn classic_member_rejoins_when_its_partitions_are_released() {
     let synced = world.sync(&id, epoch, &[]);
     assert_eq!(partitions(&world.sync_response(synced).1).len(), 0);
     assert_eq!(consumer_group(&world).members()[&id].state, MemberState::UnreleasedPartitions);
-    assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None, "m has them still");
+    assert_eq!(
+        world.heartbeat(&id, None, epoch),
+        ErrorCode::None,
+        "no rejoin is needed while m still owns the partitions"
+    );
     let retained = world
         .consumer_heartbeat(&plain_heartbeat("m", epoch - 1))
-        .expect("it is told")
+        .expect("the heartbeat should succeed")
         .assignment
-        .expect("what to keep");
+        .expect("the response should list the partitions to keep");
     let retained = vec![(TOPIC_T, retained.topic_partitions[0].partitions.clone())];
     world
         .consumer_heartbeat(&TestHeartbeat { owned: Some(retained), ..plain_heartbeat("m", epoch - 1) })
-        .expect("it has given them up");
-    assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::RebalanceInProgress, "they are free");
+        .expect("the revocation should be accepted");
+    assert_eq!(
+        world.heartbeat(&id, None, epoch),
+        ErrorCode::RebalanceInProgress,
+        "the member should rejoin once the partitions are released"
+    );
     let joined = world.join(&join_with_owned(&id, &[]));
     assert_eq!(world.join_response(joined).generation_id, epoch);
     let synced = world.sync(&id, epoch, &[]);
@@ -387,9 +431,9 @@ fn leave_group_removes_members_of_both_protocols() {
 #[test]
 fn empty_consumer_group_becomes_classic_and_keeps_offsets() {
     let mut world = new_harness();
-    world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     assert_eq!(world.commit_offset("m", 2, 0, 5), ErrorCode::None);
-    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("it leaves");
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("the member should leave");
     let unknown_member = world.join(&join_with_owned("stranger", &[]));
     assert_eq!(code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
     setup_classic_group(&mut world);
@@ -402,23 +446,25 @@ fn empty_consumer_group_becomes_classic_and_keeps_offsets() {
 #[test]
 fn static_replacement_downgrades_without_rebalance() {
     let mut world = new_harness();
-    world.consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("m") }).expect("a new group");
+    world
+        .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("m") })
+        .expect("the group should be created");
     world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..plain_heartbeat("m", STATIC_LEAVE_EPOCH) })
-        .expect("it leaves for a while");
+        .expect("the temporary leave should succeed");
     let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned("", &[]) });
     let back = world.join_response(back);
     let id = back.member_id.to_string();
     assert_eq!((back.error_code, back.generation_id), (0, 2));
     assert_eq!(classic(&world).state(), classic::State::Stable);
     let synced = world.sync(&id, 2, &[]);
-    assert_eq!(partitions(&world.sync_response(synced).1).len(), 6, "what it had");
+    assert_eq!(partitions(&world.sync_response(synced).1).len(), 6, "the member should keep its partitions");
     world.reload();
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::None);
     // A consumer-protocol member can in turn replace the classic one.
     let again = world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("n") })
-        .expect("the group is upgraded");
+        .expect("the group should be upgraded");
     assert_eq!(again.assignment.map(|all| all.topic_partitions[0].partitions.len()), Some(6));
     assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["n"]);
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::FencedInstanceId);
@@ -429,7 +475,7 @@ fn static_replacement_with_new_subscription_rebalances() {
     let mut world = Harness::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6), ("u", 1)]));
     world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), topics: Some(vec!["u"]), ..join_heartbeat("m") })
-        .expect("a new group");
+        .expect("the group should be created");
     let joined = world.join(&join_with_owned("x", &[]));
     assert_eq!(world.join_response(joined).error_code, 0);
     let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned("", &[]) });

@@ -19,14 +19,18 @@ fn hashes_match_kafka() {
                 if std::mem::take(&mut is_requested) {
                     image = MetadataImage::default();
                 }
-                add_broker(&mut image, id.parse().expect("an id"), rack.strip_prefix('=').map(unescape));
+                add_broker(
+                    &mut image,
+                    id.parse().expect("the broker ID should parse"),
+                    rack.strip_prefix('=').map(unescape),
+                );
             }
             ["topic", id, name, replicas] => {
                 let replicas: Vec<Vec<i32>> = replicas
                     .split(';')
-                    .map(|one| one.split(',').map(|id| id.parse().expect("an id")).collect())
+                    .map(|one| one.split(',').map(|id| id.parse().expect("the broker ID should parse")).collect())
                     .collect();
-                add_topic(&mut image, id.parse().expect("an id"), name, &replicas);
+                add_topic(&mut image, id.parse().expect("the broker ID should parse"), name, &replicas);
             }
             ["hash", names, "=", hash] => {
                 let names: BTreeSet<&str> = names.split(',').filter(|name| *name != "-").collect();

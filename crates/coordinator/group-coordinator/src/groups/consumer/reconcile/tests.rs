@@ -26,11 +26,11 @@ fn state(name: &str) -> MemberState {
 }
 
 fn member(words: &[&str]) -> Member {
-    let [name, epoch, previous, assigned, revoking] = *words else { panic!("{words:?} is no member") };
+    let [name, epoch, previous, assigned, revoking] = *words else { panic!("{words:?} is not a valid member") };
     Member {
         state: state(name),
-        epoch: epoch.parse().expect("an epoch"),
-        previous_epoch: previous.parse().expect("an epoch"),
+        epoch: epoch.parse().expect("the epoch should parse"),
+        previous_epoch: previous.parse().expect("the epoch should parse"),
         assigned: owned(assigned),
         pending_revocation: owned(revoking),
         ..Member::default()
@@ -41,7 +41,7 @@ fn member(words: &[&str]) -> Member {
 fn reconciliation_steps_match_kafka() {
     let mut count = 0;
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("step ")) {
-        let (input, expected) = line.split_once(" = ").expect("a step and what came of it");
+        let (input, expected) = line.split_once(" = ").expect("the line should be `step = result`");
         let parts: Vec<Vec<&str>> = input.split(" | ").map(|part| part.split(' ').collect()).collect();
         let [before, request, owners] = &parts[..] else { panic!("{line}") };
         let [target_epoch, target, changed, subscribed, has] = request[..] else { panic!("{line}") };
@@ -50,12 +50,15 @@ fn reconciliation_steps_match_kafka() {
             .iter()
             .flat_map(|(topic, partitions)| partitions.iter().map(|(partition, at)| ((*topic, *partition), *at)));
         let group = ConsumerGroup { owners: owners.collect(), ..ConsumerGroup::default() };
-        let subscribed = subscribed.split(',').filter(|id| *id != "-").map(|id| Uuid(id.parse().expect("an id")));
+        let subscribed = subscribed
+            .split(',')
+            .filter(|id| *id != "-")
+            .map(|id| Uuid(id.parse().expect("the topic ID should parse")));
         let (target, subscribed) = (without_epochs(&owned(target)), subscribed.collect());
         let has = (has != "~").then(|| without_epochs(&owned(has)));
         let step = Reconciliation {
             group: &group,
-            target_epoch: target_epoch.parse().expect("an epoch"),
+            target_epoch: target_epoch.parse().expect("the epoch should parse"),
             target: &target,
             subscribed: &subscribed,
             has_subscription_changed: changed == "true",
@@ -98,7 +101,7 @@ impl Simulation {
     fn append(&mut self, record: &Record) {
         self.group.apply(record);
         let (key, value) = record.encode();
-        self.replayed.apply(&Record::decode(&key, value.as_deref()).expect("what was written can be read"));
+        self.replayed.apply(&Record::decode(&key, value.as_deref()).expect("the encoded record should decode"));
     }
 
     fn chance(&mut self, one_in: u64) -> bool {
@@ -118,7 +121,7 @@ impl Simulation {
                     continue;
                 }
                 let at = usize::try_from(self.rng.below(subscribers.len() as u64)).expect("few");
-                let target = targets.get_mut(subscribers[at]).expect("it is a member");
+                let target = targets.get_mut(subscribers[at]).expect("the member should exist");
                 target.entry(Uuid(topic)).or_default().insert(partition);
             }
         }
@@ -164,14 +167,14 @@ impl Simulation {
             has_subscription_changed,
             owned: is_full.then_some(&client.has),
         };
-        let next = next.step(&member).expect("its state is known");
+        let next = next.step(&member).expect("the member's state should be known");
         if next != member {
             self.append(&records::current("g", id, &next));
         }
         if is_full {
             // Once a client has reported a partition as not owned, it does not take it unless it is assigned again: the
             // coordinator may have given it to another member.
-            let client = self.clients.get_mut(id).expect("it is a member");
+            let client = self.clients.get_mut(id).expect("the member should exist");
             let has = client.has.clone();
             client.last_assignment.retain(|topic, partitions| {
                 partitions.retain(|partition| has.get(topic).is_some_and(|has| has.contains(partition)));
@@ -182,13 +185,13 @@ impl Simulation {
         if self.chance(5) {
             return;
         }
-        let client = self.clients.get_mut(id).expect("it is a member");
+        let client = self.clients.get_mut(id).expect("the member should exist");
         (client.epoch, client.last_assignment) = (next.epoch, without_epochs(&next.assigned));
     }
 
     /// Applies the last assignment. A client revokes partitions first and only then takes new ones.
     fn apply_assignment(&mut self, id: &str) {
-        let client = self.clients.get_mut(id).expect("it is a member");
+        let client = self.clients.get_mut(id).expect("the member should exist");
         let is_retained = |topic: &Uuid, partition: &i32| {
             client.last_assignment.get(topic).is_some_and(|assigned| assigned.contains(partition))
         };
@@ -213,19 +216,19 @@ impl Simulation {
             for (topic, partitions) in &client.has {
                 for partition in partitions {
                     let other = owners.insert((*topic, *partition), id);
-                    assert_eq!(other, None, "{topic}-{partition} is read by {id} too: {:#?}", self.group);
+                    assert_eq!(other, None, "{topic}-{partition} is also consumed by {id}: {:#?}", self.group);
                 }
             }
         }
         let mut input: BTreeMap<(Uuid, i32), &str> = BTreeMap::new();
         for (id, member) in self.group.members() {
             for topic_partition in member.all_partitions() {
-                assert_eq!(input.insert(topic_partition, id), None, "{topic_partition:?} is given to {id} too");
+                assert_eq!(input.insert(topic_partition, id), None, "{topic_partition:?} is also assigned to {id}");
                 assert_eq!(self.group.owner_epoch(topic_partition.0, topic_partition.1), member.epoch);
             }
         }
-        assert_eq!(input.len(), self.group.owners.len(), "owners that own nothing");
-        assert_eq!(self.group, self.replayed, "the log says something else");
+        assert_eq!(input.len(), self.group.owners.len(), "the owner map has stale entries");
+        assert_eq!(self.group, self.replayed, "the replayed state differs from the live state");
     }
 }
 
@@ -240,7 +243,7 @@ fn run_simulation(seed: u64) {
             (true, 0) => play.leave(&id),
             (true, 1) => {
                 let topic = Uuid(1 + u128::from(play.rng.below(3)));
-                let client = play.clients.get_mut(&id).expect("it is a member");
+                let client = play.clients.get_mut(&id).expect("the member should exist");
                 if !client.subscribed.remove(&topic) {
                     client.subscribed.insert(topic);
                 }
@@ -267,8 +270,16 @@ fn run_simulation(seed: u64) {
     }
     let epoch = play.group.target_epoch();
     for (id, client) in &play.clients {
-        assert!(play.group.members()[id].is_reconciled_to(epoch), "seed {seed}: {id} is not there: {:#?}", play.group);
-        assert_eq!(play.group.target(id), Some(&client.has), "seed {seed}: {id} has something else");
+        assert!(
+            play.group.members()[id].is_reconciled_to(epoch),
+            "seed {seed}: {id} has not reached its target: {:#?}",
+            play.group
+        );
+        assert_eq!(
+            play.group.target(id),
+            Some(&client.has),
+            "seed {seed}: the partitions of {id} differ from its target"
+        );
     }
 }
 

@@ -22,9 +22,11 @@ fn rebuild_record(group: &ConsumerGroup, record: &Record) -> Record {
     match record {
         Record::ConsumerMember(key, Some(_)) => member("g", &key.member_id, member_of(&key.member_id)),
         Record::ConsumerCurrent(key, Some(_)) => current("g", &key.member_id, member_of(&key.member_id)),
-        Record::ConsumerTargetMember(key, Some(_)) => {
-            target("g", &key.member_id, group.target(&key.member_id).expect("it has one"))
-        }
+        Record::ConsumerTargetMember(key, Some(_)) => target(
+            "g",
+            &key.member_id,
+            group.target(&key.member_id).expect("the member should have a target assignment"),
+        ),
         Record::Consumer(_, Some(_)) => epoch("g", group.epoch(), group.metadata_hash),
         Record::ConsumerTarget(_, Some(_)) => target_epoch("g", group.target_epoch(), group.target_timestamp),
         Record::ConsumerRegex(key, Some(_)) => {
@@ -39,9 +41,9 @@ fn records_match_kafka_bytes_and_round_trip_through_group_state() {
     let mut group = ConsumerGroup::default();
     let (mut count, mut tombstones) = (0, Vec::new());
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
-        let (key, value) = line.split_once(' ').expect("a key and a value");
+        let (key, value) = line.split_once(' ').expect("the line should have a key and a value");
         let (key, value) = (bytes(key), (value != "~").then(|| bytes(value)));
-        let record = Record::decode(&key, value.as_deref()).expect("Kafka wrote it");
+        let record = Record::decode(&key, value.as_deref()).expect("Kafka's record should decode");
         assert_eq!(record.encode(), (key, value.clone()), "{record:?}");
         if value.is_some() {
             group.apply(&record);
@@ -58,7 +60,7 @@ fn records_match_kafka_bytes_and_round_trip_through_group_state() {
                         && group.resolved_regexes.is_empty()
                         && group.owners.is_empty()
                 );
-                assert!(group.static_members.is_empty(), "its instance id is free");
+                assert!(group.static_members.is_empty(), "the instance ID should be released");
                 group = ConsumerGroup::default();
             }
         }
@@ -79,7 +81,7 @@ fn listed(partitions: &[i32], epochs: Option<&[i32]>) -> value::TopicPartitions 
 fn replay_assignment(member_epoch: i32, assigned: value::TopicPartitions) -> ConsumerGroup {
     let mut group = ConsumerGroup::default();
     let Record::ConsumerCurrent(key, _) = current("g", "m", &crate::groups::consumer::Member::default()) else {
-        panic!("it is the record of a member's partitions")
+        panic!("expected a current assignment record")
     };
     let value = value::ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch,
@@ -95,15 +97,23 @@ fn missing_partition_epochs_default_to_member_epoch_or_zero() {
     let since = |epoch, listed| replay_assignment(epoch, listed).members()["m"].assigned.clone();
     assert_eq!(since(7, listed(&[0, 1], Some(&[3, 4]))), owned("1:0@3,1@4"));
     assert_eq!(since(7, listed(&[0, 1], None)), owned("1:0@7,1@7"));
-    assert_eq!(since(7, listed(&[0, 1], Some(&[3]))), owned("1:0@7,1@7"), "a list that does not fit says nothing");
-    assert_eq!(since(-2, listed(&[0], None)), owned("1:0@0"), "a static member that is away");
+    assert_eq!(
+        since(7, listed(&[0, 1], Some(&[3]))),
+        owned("1:0@7,1@7"),
+        "an epoch list of the wrong length should be ignored"
+    );
+    assert_eq!(
+        since(-2, listed(&[0], None)),
+        owned("1:0@0"),
+        "a static member that left temporarily should get epoch 0"
+    );
 }
 
 #[test]
 fn removing_old_owner_keeps_partitions_new_owner() {
     let mut group = replay_assignment(5, listed(&[0], None));
     let Record::ConsumerCurrent(mut key, value) = current("g", "m", &group.members()["m"]) else {
-        panic!("it is the record of a member's partitions")
+        panic!("expected a current assignment record")
     };
     key.member_id = "new".into();
     let value = value.map(|value| value::ConsumerGroupCurrentMemberAssignmentValue { member_epoch: 6, ..value });

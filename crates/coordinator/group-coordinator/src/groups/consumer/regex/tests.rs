@@ -23,16 +23,17 @@ fn matching_names(regex: &str, names: &[&str]) -> Option<String> {
 
 #[test]
 fn regexes_match_the_same_topics_as_in_kafka() {
-    let names = VECTORS.lines().find_map(|line| line.strip_prefix("names ")).expect("the names");
+    let names =
+        VECTORS.lines().find_map(|line| line.strip_prefix("names ")).expect("the vectors should list the topic names");
     let names: Vec<&str> = names.split(' ').collect();
     let mut mismatches = Vec::new();
     let mut count = 0;
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("regex =")) {
-        let (pattern, expected) = line.rsplit_once(" = ").expect("a pattern and names");
+        let (pattern, expected) = line.rsplit_once(" = ").expect("the line should be `pattern = names`");
         let pattern = unescape(pattern);
         let got = matching_names(&pattern, &names).unwrap_or_else(|| "-invalid".to_owned());
         if got != expected {
-            mismatches.push(format!("`{pattern}`: {got}, in Kafka {expected}"));
+            mismatches.push(format!("`{pattern}`: got {got}, Kafka gives {expected}"));
         }
         count += 1;
     }
@@ -63,7 +64,7 @@ fn invalid_regex_error_quotes_pattern_without_anchors() {
     for (regex, reason) in
         [("a)|(?:b", "unopened group"), ("(", "unclosed group"), ("a**", "invalid nested repetition operator")]
     {
-        let error = compile(regex).expect_err("it is no expression");
+        let error = compile(regex).expect_err("the regex should be rejected");
         assert_eq!(error.code, ErrorCode::InvalidRegularExpression);
         assert_eq!(
             error.message,
@@ -74,7 +75,8 @@ fn invalid_regex_error_quotes_pattern_without_anchors() {
 
 #[test]
 fn oversized_regex_is_rejected() {
-    let error = compile("((((a{1,100}){1,100}){1,100}){1,100})").expect_err("it is too large");
+    let error =
+        compile("((((a{1,100}){1,100}){1,100}){1,100})").expect_err("the regex should be rejected as too large");
     assert_eq!(error.code, ErrorCode::InvalidRegularExpression);
 }
 
@@ -94,7 +96,7 @@ fn translation_never_panics() {
 fn regex_matches_entire_names_of_existing_topics() {
     let image = image(&[("foo", 1), ("foo.bar", 1), ("xfoo", 1)]);
     let now = Now { mono: Monotonic(1), wall: Timestamp(77) };
-    let resolved = resolve("foo.*", &image, now).expect("it is valid");
+    let resolved = resolve("foo.*", &image, now).expect("the regex should be valid");
     let topics: BTreeSet<String> = ["foo", "foo.bar"].map(str::to_owned).into();
     assert_eq!((resolved.topics, resolved.timestamp), (topics, 77));
 }
@@ -197,16 +199,19 @@ fn first_subscriber_resolves_regex_and_last_removes_it() {
     let mut play = RegexFixture::new();
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 0);
     assert_eq!((outcome.regex_update, outcome.records.len()), (RegexUpdate::Unresolved, 0));
-    let resolved = outcome.resolved.expect("it is looked up at once");
+    let resolved = outcome.resolved.expect("the regex should be resolved immediately");
     assert!(matches!(&resolved[..], [Record::ConsumerRegex(..), Record::Consumer(..)]), "{resolved:?}");
     assert_eq!(play.topics("foo.*"), ["foo"]);
     let outcome = play.heartbeat_with_regex("m2", "foo.*", 1);
     assert!(outcome.regex_update == RegexUpdate::Resolved && outcome.records.is_empty() && outcome.resolved.is_none());
     let outcome = play.heartbeat_with_regex("m1", "", 2);
-    assert!(outcome.regex_update == RegexUpdate::Resolved && outcome.records.is_empty(), "m2 still subscribes to it");
+    assert!(
+        outcome.regex_update == RegexUpdate::Resolved && outcome.records.is_empty(),
+        "the regex should be kept while m2 subscribes to it"
+    );
     let outcome = play.heartbeat_with_regex("m2", "bar.*", 3);
     assert!(matches!(&outcome.records[..], [Record::ConsumerRegex(_, None)]), "{:?}", outcome.records);
-    let resolved = outcome.resolved.expect("it is a new one");
+    let resolved = outcome.resolved.expect("the new regex should be resolved");
     assert!(matches!(&resolved[..], [Record::ConsumerRegex(_, Some(_)), Record::Consumer(..)]), "{resolved:?}");
     assert_eq!(play.group.resolved_regexes.keys().collect::<Vec<_>>(), ["bar.*"]);
 }
@@ -216,7 +221,10 @@ fn new_topics_trigger_one_resolution_after_ten_seconds() {
     let mut play = RegexFixture::new();
     play.heartbeat_with_regex("m1", "foo.*", 0);
     play.add_topic("foo.bar");
-    assert!(play.heartbeat_with_regex("m1", "foo.*", 10_000).resolved.is_none(), "too early");
+    assert!(
+        play.heartbeat_with_regex("m1", "foo.*", 10_000).resolved.is_none(),
+        "the refresh interval should not have passed yet"
+    );
     let epoch = play.group.epoch();
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 10_001);
     assert!(
@@ -225,12 +233,21 @@ fn new_topics_trigger_one_resolution_after_ten_seconds() {
     assert_eq!((play.topics("foo.*"), play.group.epoch()), (vec!["foo", "foo.bar"], epoch + 1));
     play.add_topic("other");
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 30_000);
-    assert!(outcome.resolved.is_some_and(|records| records.len() == 1), "it says that it looked");
+    assert!(
+        outcome.resolved.is_some_and(|records| records.len() == 1),
+        "the resolution should be recorded even if nothing changed"
+    );
     for wall_ms in [40_001, 60_000, 500_000] {
-        assert!(play.heartbeat_with_regex("m1", "foo.*", wall_ms).resolved.is_none(), "nothing is new at {wall_ms}");
+        assert!(
+            play.heartbeat_with_regex("m1", "foo.*", wall_ms).resolved.is_none(),
+            "no resolution should be needed at {wall_ms}"
+        );
     }
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 630_001);
-    assert!(outcome.resolved.is_some_and(|records| records.len() == 1), "the refresh interval has passed");
+    assert!(
+        outcome.resolved.is_some_and(|records| records.len() == 1),
+        "the regex should be resolved again after the refresh interval"
+    );
     assert_eq!(play.group.epoch(), epoch + 1);
 }
 
@@ -242,7 +259,7 @@ fn new_regex_within_refresh_limit_is_resolved_later() {
     assert!(outcome.regex_update == RegexUpdate::Unresolved && outcome.resolved.is_none());
     assert!(
         play.heartbeat_with_regex("m3", "f.*", 5_001).regex_update == RegexUpdate::ResolutionPending,
-        "nobody knows yet what it stands for"
+        "the regex should not be resolved yet"
     );
     assert!(play.heartbeat_with_regex("m1", "foo.*", 10_001).resolved.is_some());
     assert_eq!(play.topics("f.*"), ["foo"]);

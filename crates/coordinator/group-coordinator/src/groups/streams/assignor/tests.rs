@@ -52,11 +52,11 @@ fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, tar
     assert_eq!(
         (active.len(), active.into_iter().cloned().collect()),
         (expected.len(), expected.clone()),
-        "each task once"
+        "each task should be assigned once"
     );
     let counts: Vec<usize> = targets.values().map(|tasks| tasks.active.len()).collect();
     let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
-    assert!(most - least <= 1, "active tasks are balanced: {counts:?}");
+    assert!(most - least <= 1, "active tasks should be balanced: {counts:?}");
     let processes: BTreeSet<&str> = members.iter().map(|member| member.process.as_str()).collect();
     for task in &expected {
         let holders = members
@@ -66,7 +66,11 @@ fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, tar
         let has_state = subtopologies.iter().any(|item| item.has_state && item.id == task.0);
         let copies = if has_state { standbys } else { 0 };
         assert_eq!(holders.len(), (copies + 1).min(processes.len()), "{task:?}");
-        assert_eq!(holders.iter().collect::<BTreeSet<_>>().len(), holders.len(), "no process has {task:?} twice");
+        assert_eq!(
+            holders.iter().collect::<BTreeSet<_>>().len(),
+            holders.len(),
+            "no process should hold {task:?} twice"
+        );
     }
 }
 
@@ -92,7 +96,7 @@ fn assignment_is_balanced_and_sticky() {
         let active = |targets: &BTreeMap<String, Tasks>| {
             targets.iter().map(|(id, tasks)| (id.clone(), tasks.active.clone())).collect::<Vec<_>>()
         };
-        assert_eq!(active(&again), active(&targets), "seed {seed}: nothing has changed, so nothing moves");
+        assert_eq!(active(&again), active(&targets), "seed {seed}: an unchanged group should keep its assignment");
         // A new member joins. The others give up only the tasks that it receives.
         members.push(member(100, 9));
         let targets = run_assignor(&members, &subtopologies, standbys);

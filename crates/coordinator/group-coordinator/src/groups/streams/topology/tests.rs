@@ -46,7 +46,7 @@ fn repartition_topic_matches_largest_upstream_topic() {
     let sized = [("first", 6), ("log", 6), ("second", 6)].map(|(name, count)| (name.to_owned(), count));
     assert_eq!(configured.internal, BTreeMap::from(sized));
     assert_eq!(configured.topics_to_create[0].replication_factor, -1);
-    assert!(configured.subtopologies.is_empty(), "nothing runs before they are there");
+    assert!(configured.subtopologies.is_empty(), "no subtopology should be ready before the internal topics exist");
     let all = image(&[("a", 6), ("b", 2), ("first", 6), ("second", 6), ("log", 6)]);
     let tasks = |configured: &ConfiguredTopology| {
         configured.subtopologies.values().map(|entry| entry.tasks).collect::<Vec<_>>()

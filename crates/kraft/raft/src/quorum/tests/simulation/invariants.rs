@@ -31,7 +31,7 @@ impl ObservedHistory {
 
     /// Records a response to the operator.
     pub(super) fn record_response(&mut self, response: &Response) {
-        let Response::ChangeVoters(outcome) = response else { panic!("the answer to another question: {response:?}") };
+        let Response::ChangeVoters(outcome) = response else { panic!("unexpected response type: {response:?}") };
         self.voter_change_outcomes.push(*outcome);
     }
 
@@ -74,7 +74,7 @@ impl Simulation {
         let durable = voters.voters.keys().filter(held).count();
         assert!(
             durable > voters.voters.len() / 2,
-            "seed {}: node {id}: {offset} is called committed, and only {durable} voters have it on disk",
+            "seed {}: node {id}: {offset} is reported as committed, but only {durable} voters have it on disk",
             self.seed
         );
     }
@@ -89,9 +89,12 @@ impl Simulation {
             assert_eq!(
                 quorum.log_end(),
                 node.log.last().map_or(Offset(0), |entry| entry.end),
-                "seed {seed}: node {id}: the core's log end"
+                "seed {seed}: node {id}: the quorum's log end offset differs from the log's"
             );
-            assert!(quorum.high_watermark() <= quorum.log_end(), "seed {seed}: node {id}: watermark beyond the log");
+            assert!(
+                quorum.high_watermark() <= quorum.log_end(),
+                "seed {seed}: node {id}: the high watermark is past the log end offset"
+            );
             if quorum.is_leader() {
                 let first = *self.history.leaders.entry(epoch.0).or_insert(*id);
                 assert_eq!(first, *id, "seed {seed}: election safety: two leaders in epoch {epoch}");
@@ -111,7 +114,7 @@ impl Simulation {
                 let all = node.log.get(..self.history.committed.len());
                 assert!(
                     all == Some(&self.history.committed[..]),
-                    "seed {seed}: leader completeness: node {id} lacks what is committed below {}",
+                    "seed {seed}: leader completeness: node {id} is missing committed records below {}",
                     self.history.end()
                 );
             }

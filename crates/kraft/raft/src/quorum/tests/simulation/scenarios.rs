@@ -94,26 +94,29 @@ fn figure_8(seed: u64, bug: Option<InjectedBug>) {
 fn find_violation<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -> T) -> Option<String> {
     (0..1_000).find_map(|seed| {
         let failure = catch_unwind(AssertUnwindSafe(|| run(seed, Some(bug)))).err()?;
-        Some(failure.downcast_ref::<String>().cloned().unwrap_or_else(|| "no text".into()))
+        Some(failure.downcast_ref::<String>().cloned().unwrap_or_else(|| "no panic message".into()))
     })
 }
 
 /// Asserts that the fault is detected and that the panic names one of the invariants in `expected`.
 fn assert_detected<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -> T, expected: &[&str]) {
-    let text = find_violation(bug, run).unwrap_or_else(|| panic!("{bug:?} was not found"));
-    assert!(expected.iter().any(|expected| text.contains(expected)), "{bug:?} was found by something else: {text}");
+    let text = find_violation(bug, run).unwrap_or_else(|| panic!("{bug:?} was not detected"));
+    assert!(
+        expected.iter().any(|expected| text.contains(expected)),
+        "{bug:?} was detected by an unexpected check: {text}"
+    );
 }
 
 #[test]
 fn safety_holds_under_random_faults_and_healed_quorum_recovers() {
     let loaded: usize = (0..150).map(|seed| random_faults(seed, None)).sum();
-    assert!(loaded > 10, "followers were to load snapshots, and only {loaded} were loaded");
+    assert!(loaded > 10, "expected more than 10 snapshot fetches, got {loaded}");
 }
 
 #[test]
 fn kip_853_safety_holds_during_voter_changes() {
     let changes: usize = (0..150).map(|seed| random_voter_changes(seed, None)).sum();
-    assert!(changes > 300, "voters were to change, and did so only {changes} times");
+    assert!(changes > 300, "expected more than 300 voter changes, got {changes}");
 }
 
 #[test]
@@ -183,7 +186,7 @@ fn r19_committing_earlier_epochs_by_counting_is_detected() {
     assert_detected(
         InjectedBug::CommitOfEarlierEpochs,
         figure_8,
-        &["leader completeness", "a committed batch changed", "committed records cut"],
+        &["leader completeness", "a committed batch changed", "truncation of committed records"],
     );
 }
 
@@ -202,21 +205,21 @@ fn ignored_log_divergence_is_detected() {
     assert_detected(
         InjectedBug::DivergenceIgnored,
         random_faults,
-        &["log matching", "state machine safety", "leader completeness", "liveness", "after epoch"],
+        &["log matching", "state machine safety", "leader completeness", "liveness", "follows epoch"],
     );
 }
 
 #[test]
 fn kip_853_overlapping_voter_changes_are_detected() {
     let expected =
-        ["leader completeness", "a committed batch changed", "committed records cut", "two leaders in epoch"];
+        ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
     assert_detected(InjectedBug::OverlappingVoterChanges, random_voter_changes, &expected);
 }
 
 #[test]
 fn kip_853_voting_after_disk_replacement_is_detected() {
     let expected =
-        ["leader completeness", "a committed batch changed", "committed records cut", "two leaders in epoch"];
+        ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
     assert_detected(InjectedBug::ReplacedDiskVotes, random_voter_changes, &expected);
 }
 
@@ -259,7 +262,7 @@ fn lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
 #[test]
 fn kip_853_no_voter_change_before_leader_epoch_is_committed() {
     (0..20).for_each(|seed| lost_voter_change(seed, None));
-    let expected = ["leader completeness", "a committed batch changed", "committed records cut"];
+    let expected = ["leader completeness", "a committed batch changed", "truncation of committed records"];
     assert_detected(InjectedBug::EarlyVoterChange, lost_voter_change, &expected);
 }
 
@@ -284,7 +287,10 @@ fn removed_leader_restarts(seed: u64) -> bool {
     simulation.run_for(100);
     simulation.crash(2);
     simulation.start(2);
-    assert!(simulation.stored_voters(2).latest().voters.keys().eq([&NodeId(1)]), "seed {seed}: the record is there");
+    assert!(
+        simulation.stored_voters(2).latest().voters.keys().eq([&NodeId(1)]),
+        "seed {seed}: the removal record should be in the log"
+    );
     simulation.heal_and_verify();
     true
 }
@@ -308,7 +314,7 @@ fn observer_has_newest_log(seed: u64) -> bool {
     simulation.request_voter_change(first, 4);
     let epoch = simulation.nodes[&first].epoch;
     let leads_later = |simulation: &Simulation| simulation.leader().filter(|id| simulation.nodes[id].epoch > epoch);
-    simulation.run_until("another one leads", |simulation| leads_later(simulation).is_some());
+    simulation.run_until("another node is leader", |simulation| leads_later(simulation).is_some());
     let second = leads_later(&simulation).unwrap();
     let last = 6 - first - second;
     // Drop only the leader's responses, because it would resign if a majority stopped fetching.

@@ -40,7 +40,7 @@ pub(super) async fn read_only_entity(
         StatementOutcome::Done(text) => {
             json!({ "@type": "currentStatus", "commandStatus": { "status": "SUCCESS", "message": text } })
         }
-        _ => return Err(Error::other("this statement is not for a server")),
+        _ => return Err(Error::other("this statement is not supported by the server")),
     };
     entity["statementText"] = json!(statement);
     entity["warnings"] = json!([]);
@@ -111,7 +111,10 @@ async fn table(session: &Session, listing_kind: &ListingKind, rows: &[Vec<String
             json!({ "@type": "function_names", "functions": functions.collect::<Vec<Json>>() })
         }
         ListingKind::Columns(name) => {
-            let source = session.catalog.source(name).ok_or_else(|| Error::other(format!("there is no {name}")))?;
+            let source = session
+                .catalog
+                .source(name)
+                .ok_or_else(|| Error::other(format!("stream or table {name} does not exist")))?;
             described(session, source).await
         }
     })

@@ -7,9 +7,9 @@
 //! from a consumer group (KIP-848). The data comes from members and is untrusted: it may be inconsistent or refer to
 //! things that do not exist.
 
-use protocol::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
-use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
-use protocol::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Writer};
+use crate::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
+use crate::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
+use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Writer};
 use std::collections::BTreeSet;
 
 /// Returns the version prefix of a subscription or assignment. Members are sent data in the version that they use.
@@ -102,6 +102,3 @@ fn write<M: Message + Encode>(value: &M, version: i16) -> Result<Vec<u8>, Encode
 fn check_version(version: i16) -> Result<i16, DecodeError> {
     if version < 0 { Err(DecodeError::UnsupportedVersion(version)) } else { Ok(version) }
 }
-
-#[cfg(test)]
-mod tests;
