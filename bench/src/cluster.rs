@@ -1,7 +1,7 @@
 //! A three-node cluster as a benchmark contestant. Each node is a broker and a controller, with IDs 1 to 3.
 
 use crate::resource_usage;
-use crate::rounds::Contestant;
+use crate::rounds::BenchContestant;
 use conformance::error::{TestError, fail};
 use conformance::harness::ScenarioContext;
 use conformance::network::{Network, PartitionDirection};
@@ -24,7 +24,7 @@ pub struct Cluster {
     network: Option<Network>,
 }
 
-impl Contestant for Cluster {
+impl BenchContestant for Cluster {
     fn name(&self) -> &'static str {
         self.name
     }

@@ -95,12 +95,12 @@ impl Connection {
     /// Reads the next response, starting at its correlation ID, which must be the expected one.
     pub fn read_response(&mut self) -> Result<&[u8], TestError> {
         let size = loop {
-            let held = self.buffer_end - self.buffer_start;
-            if held >= 4 {
+            let buffered = self.buffer_end - self.buffer_start;
+            if buffered >= 4 {
                 let size = int32(&self.buffer, self.buffer_start).unwrap_or(-1);
                 let size = usize::try_from(size).unwrap_or(usize::MAX);
                 ensure((4..=MAX_RESPONSE_BYTES).contains(&size), || format!("invalid response size: {size} bytes"))?;
-                if held >= 4 + size {
+                if buffered >= 4 + size {
                     break size;
                 }
                 self.reserve(4 + size);

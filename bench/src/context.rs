@@ -10,7 +10,7 @@ use crate::load::produce::{self, Plan};
 use crate::load::stats::StopCondition;
 use crate::options::Options;
 use crate::resource_usage;
-use crate::rounds::Contestant;
+use crate::rounds::BenchContestant;
 use crate::tls;
 use crate::wire::batch;
 use crate::{admin, ceiling, load};
@@ -80,7 +80,7 @@ enum Process {
     Ceiling(CeilingBroker),
 }
 
-impl Contestant for BrokerUnderTest {
+impl BenchContestant for BrokerUnderTest {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -186,7 +186,7 @@ pub fn await_partition_dirs(log_dir: &Path, topic: &str, is_enough: impl Fn(usiz
 /// State that all workloads share.
 pub struct BenchContext<'a> {
     /// The working directory for files.
-    pub scenario: &'a ScenarioContext<'a>,
+    pub scenario_context: &'a ScenarioContext<'a>,
     /// The command line's options.
     pub options: &'a Options,
     nodes: RefCell<BTreeMap<&'static str, Rc<BrokerUnderTest>>>,
@@ -195,8 +195,8 @@ pub struct BenchContext<'a> {
 
 impl<'a> BenchContext<'a> {
     /// Creates a context with no running nodes.
-    pub fn new(scenario: &'a ScenarioContext<'a>, options: &'a Options) -> BenchContext<'a> {
-        BenchContext { scenario, options, nodes: RefCell::default(), clusters: RefCell::default() }
+    pub fn new(scenario_context: &'a ScenarioContext<'a>, options: &'a Options) -> BenchContext<'a> {
+        BenchContext { scenario_context, options, nodes: RefCell::default(), clusters: RefCell::default() }
     }
 
     /// Returns the ceiling, the Thalweg nodes and, if requested, Kafka.
@@ -246,7 +246,7 @@ impl<'a> BenchContext<'a> {
 
     fn cluster(&self, name: &'static str, network: Option<Network>) -> Result<Rc<Cluster>, TestError> {
         let plans = NODES.iter().map(|_| self.plan(name)).collect::<Result<_, _>>()?;
-        Cluster::start(self.scenario, name, plans, network)
+        Cluster::start(self.scenario_context, name, plans, network)
             .map(Rc::new)
             .context(format!("starting a three-node {name} cluster"))
     }
@@ -265,9 +265,9 @@ impl<'a> BenchContext<'a> {
 
     /// Starts a ceiling in its own process.
     pub fn start_ceiling(&self, work: ceiling::CeilingConfig) -> Result<BrokerUnderTest, TestError> {
-        let data = self.scenario.path("ceiling");
+        let data = self.scenario_context.path("ceiling");
         let pem = if work.io_model == IoModel::Tls { self.certificate()? } else { PathBuf::new() };
-        let ceiling = CeilingBroker::start(work, &data, &self.scenario.path("ceiling.log"), &pem)?;
+        let ceiling = CeilingBroker::start(work, &data, &self.scenario_context.path("ceiling.log"), &pem)?;
         let address = ceiling.address.clone();
         Ok(BrokerUnderTest { name: CEILING, address, fsync_configs: &[], data, process: Process::Ceiling(ceiling) })
     }
@@ -275,21 +275,21 @@ impl<'a> BenchContext<'a> {
     /// Returns the launch plan for a node with this name.
     pub fn plan(&self, name: &str) -> Result<conformance::node::Plan, TestError> {
         let kind = if name == KAFKA { BrokerKind::Kafka } else { BrokerKind::Thalweg };
-        let mut plan = self.scenario.plan_for(kind)?.use_config_file().use_benchmark_flags();
+        let mut plan = self.scenario_context.plan_for(kind)?.with_config_file().with_benchmark_flags();
         for (key, value) in COMMON_CONFIGS {
-            plan = plan.with(key, value);
+            plan = plan.with_config(key, value);
         }
         plan.binary = self.options.other_build.clone().filter(|_| [OTHER_BUILD, OTHER_BUILD_PAGECACHE].contains(&name));
         let is_pagecache = [THALWEG_PAGECACHE, OTHER_BUILD_PAGECACHE].contains(&name);
-        Ok(if is_pagecache { plan.with("log.durability", "pagecache") } else { plan })
+        Ok(if is_pagecache { plan.with_config("log.durability", "pagecache") } else { plan })
     }
 
     /// Starts a dedicated node for one workload.
     pub fn start(&self, name: &'static str, plan: &conformance::node::Plan) -> Result<BrokerUnderTest, TestError> {
         if !plan.data.join("meta.properties").exists() {
-            plan.format(self.scenario, &[]).context(format!("formatting storage for {name}"))?;
+            plan.format(self.scenario_context, &[]).context(format!("formatting storage for {name}"))?;
         }
-        let node = plan.start(self.scenario).context(format!("starting {name}"))?;
+        let node = plan.start(self.scenario_context).context(format!("starting {name}"))?;
         Ok(BrokerUnderTest::node(name, node, &plan.data))
     }
 
@@ -311,12 +311,12 @@ impl<'a> BenchContext<'a> {
 
     /// Writes all dirty pages of the contestants' file system to its disk.
     pub fn sync_disk(&self) -> Result<(), TestError> {
-        rustix::fs::syncfs(std::fs::File::open(&self.scenario.dir)?).context("syncfs")
+        rustix::fs::syncfs(std::fs::File::open(&self.scenario_context.dir)?).context("syncfs")
     }
 
     /// Returns the file with a node's key and certificate, creating it on first use.
     fn certificate(&self) -> Result<PathBuf, TestError> {
-        let dir = self.scenario.path("security");
+        let dir = self.scenario_context.path("security");
         let pem = dir.join("node-1.pem");
         if !pem.exists() {
             let mut command = Command::new(external_tools::thalweg()?);
@@ -333,19 +333,19 @@ impl<'a> BenchContext<'a> {
             return Ok(Rc::clone(found));
         }
         let (pem, plan, [tls, controller]) =
-            (self.certificate()?, self.plan(name)?, [(); 2].map(|()| self.scenario.port()));
+            (self.certificate()?, self.plan(name)?, [(); 2].map(|()| self.scenario_context.port()));
         let listeners = format!("PLAINTEXT://127.0.0.1:{},TLS://127.0.0.1:{tls}", plan.port);
         let plan = plan
-            .with("controller.quorum.bootstrap.servers", &format!("127.0.0.1:{controller}"))
-            .with("listeners", &format!("{listeners},CONTROLLER://127.0.0.1:{controller}"))
-            .with("advertised.listeners", &listeners)
-            .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT")
-            .with("ssl.keystore.type", "PEM")
-            .with("ssl.keystore.location", &pem.display().to_string());
+            .with_config("controller.quorum.bootstrap.servers", &format!("127.0.0.1:{controller}"))
+            .with_config("listeners", &format!("{listeners},CONTROLLER://127.0.0.1:{controller}"))
+            .with_config("advertised.listeners", &listeners)
+            .with_config("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT")
+            .with_config("ssl.keystore.type", "PEM")
+            .with_config("ssl.keystore.location", &pem.display().to_string());
         let mut started = self.start(name, &plan)?;
         started.address = format!("{}127.0.0.1:{tls}", tls::TLS_SCHEME);
         if name == KAFKA {
-            warm_up(&started).context("warming up")?;
+            warm_up_jvm(&started).context("warming up")?;
         }
         let started = Rc::new(started);
         self.nodes.borrow_mut().insert(cache_key, Rc::clone(&started));
@@ -358,7 +358,7 @@ impl<'a> BenchContext<'a> {
         }
         let started = Rc::new(self.start(name, &self.plan(name)?)?);
         if name == KAFKA {
-            warm_up(&started).context("warming up")?;
+            warm_up_jvm(&started).context("warming up")?;
         }
         self.nodes.borrow_mut().insert(name, Rc::clone(&started));
         Ok(started)
@@ -381,7 +381,7 @@ impl<'a> BenchContext<'a> {
 }
 
 /// Produces and consumes small and large batches, so that a JVM has compiled those paths before it is measured.
-pub fn warm_up(on: &BrokerUnderTest) -> Result<(), TestError> {
+pub fn warm_up_jvm(on: &BrokerUnderTest) -> Result<(), TestError> {
     let topic = "warm-up";
     admin::create(&on.address, topic, 2, &[])?;
     for (partition, size) in [(0, 1 << 10), (1, 64 << 10)] {

@@ -113,7 +113,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
                 other => return fail(format!("unknown contestant `{other}`\n{USAGE}")),
             },
             "--compare-with" => options.other_build = Some(PathBuf::from(value("a path to a binary")?)),
-            "--rounds" => options.rounds = rounds(&value("a number")?)?,
+            "--rounds" => options.rounds = parse_rounds(&value("a number")?)?,
             "--seconds" => options.time = Duration::from_secs_f64(parse_number(&value("a number")?)?),
             "--out" => options.output_dir = PathBuf::from(value("a directory")?),
             "--page" => return Ok(Task::Page(PathBuf::from(value("a directory")?))),
@@ -125,7 +125,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
 }
 
 /// Parses a positive whole number of rounds. A run with zero rounds would verify nothing.
-fn rounds(text: &str) -> Result<usize, TestError> {
+fn parse_rounds(text: &str) -> Result<usize, TestError> {
     match text.parse::<usize>() {
         Ok(rounds) if rounds > 0 => Ok(rounds),
         _ => fail(format!("invalid number of rounds: `{text}`\n{USAGE}")),

@@ -14,7 +14,7 @@ const TIME_BUDGET_FACTOR: f64 = 3.0;
 const ROUND_OVERHEAD: Duration = Duration::from_secs(1);
 
 /// A node or a cluster that takes turns with others.
-pub trait Contestant {
+pub trait BenchContestant {
     /// Returns the contestant's name, a constant of [`crate::context`].
     fn name(&self) -> &'static str;
 }
@@ -42,7 +42,7 @@ pub struct Round {
 
 /// Runs a warm-up and the rounds. A contestant that takes several times the requested time gets fewer rounds, but at
 /// least one.
-pub fn run_interleaved<C: Contestant>(
+pub fn run_interleaved<C: BenchContestant>(
     options: &Options,
     case: BenchCase,
     contestants: &[Rc<C>],
@@ -85,7 +85,7 @@ fn round_order(count: usize, number: usize) -> Vec<usize> {
 
 /// Runs rounds of unbounded length, without a warm-up. Each contestant has its own number of rounds, spread evenly
 /// among those of the others. `round` receives the number of rounds the contestant has already run.
-pub fn run_alternating<C: Contestant>(
+pub fn run_alternating<C: BenchContestant>(
     case: BenchCase,
     contestants: &[Rc<C>],
     rounds: impl Fn(&C) -> usize,

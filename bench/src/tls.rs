@@ -39,8 +39,8 @@ fn crypto_provider() -> Arc<CryptoProvider> {
 
 /// Starts TLS 1.3 on a socket and waits for the handshake to complete.
 pub fn handshake(mut socket: TcpStream) -> Result<Client, TestError> {
-    let name = ServerName::try_from("localhost").map_err(to_failure)?;
-    let mut connection = ClientConnection::new(Arc::clone(&CLIENT), name).map_err(to_failure)?;
+    let name = ServerName::try_from("localhost").map_err(to_test_error)?;
+    let mut connection = ClientConnection::new(Arc::clone(&CLIENT), name).map_err(to_test_error)?;
     while connection.is_handshaking() {
         connection.complete_io(&mut socket).context("performing a TLS handshake")?;
     }
@@ -49,15 +49,17 @@ pub fn handshake(mut socket: TcpStream) -> Result<Client, TestError> {
 
 /// Returns the ceiling's server config, using the key and certificate in a PEM file.
 pub fn server(pem: &Path) -> Result<Arc<ServerConfig>, TestError> {
-    let chain = CertificateDer::pem_file_iter(pem).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(to_failure);
-    let key = PrivateKeyDer::from_pem_file(pem).map_err(to_failure).context(pem.display())?;
-    let builder =
-        ServerConfig::builder_with_provider(crypto_provider()).with_protocol_versions(&[&TLS13]).map_err(to_failure)?;
+    let chain =
+        CertificateDer::pem_file_iter(pem).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(to_test_error);
+    let key = PrivateKeyDer::from_pem_file(pem).map_err(to_test_error).context(pem.display())?;
+    let builder = ServerConfig::builder_with_provider(crypto_provider())
+        .with_protocol_versions(&[&TLS13])
+        .map_err(to_test_error)?;
     let config = builder.with_no_client_auth().with_single_cert(chain.context(pem.display())?, key);
-    config.map(Arc::new).map_err(to_failure)
+    config.map(Arc::new).map_err(to_test_error)
 }
 
-fn to_failure(error: impl std::fmt::Display) -> TestError {
+fn to_test_error(error: impl std::fmt::Display) -> TestError {
     TestError::Failed(error.to_string())
 }
 

@@ -26,7 +26,7 @@ const HEAP_PER_INPUT_BYTE: usize = 256;
 struct IdentityProvider {
     key: EcdsaKeyPair,
     keys: KeySet,
-    rules: BearerValidator,
+    validator: BearerValidator,
 }
 
 static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| {
@@ -43,7 +43,7 @@ static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| {
         clock_skew_seconds: 30,
         subject_claim: "sub".into(),
     };
-    IdentityProvider { key, keys: KeySet::parse(set.as_bytes()).expect("the key set should parse"), rules }
+    IdentityProvider { key, keys: KeySet::parse(set.as_bytes()).expect("the key set should parse"), validator: rules }
 });
 
 /// Every user exists, and has a password that no input contains.
@@ -60,7 +60,7 @@ impl CredentialStore for AnyUserCredentials {
         Some(("owner".to_owned(), self.scram(hash, id)?, i64::MAX))
     }
     fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, auth::AuthError> {
-        PROVIDER.rules.check(token, &PROVIDER.keys, NOW_MS)
+        PROVIDER.validator.check(token, &PROVIDER.keys, NOW_MS)
     }
     fn new_nonce(&self) -> String {
         "server".to_owned()
@@ -95,19 +95,19 @@ pub fn sasl(data: &[u8]) {
 /// Fuzzes JWT validation. The input is a length-prefixed header and claims, followed by a key set. The token is checked
 /// with a valid signature, to reach its claims, and with a forged one.
 pub fn jwt(data: &[u8]) {
-    let IdentityProvider { key, keys, rules } = &*PROVIDER;
+    let IdentityProvider { key, keys, validator } = &*PROVIDER;
     let mut take = FuzzInput(data);
     let signed = [take.read_prefixed(), take.read_prefixed()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
     let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).expect("signing should succeed");
     let token = |signature: &[u8]| format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
     with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
-        if let Ok(checked) = rules.check(&token(signature.as_ref()), keys, NOW_MS) {
+        if let Ok(checked) = validator.check(&token(signature.as_ref()), keys, NOW_MS) {
             assert!(!checked.principal.is_empty() && checked.expires_at_ms > NOW_MS - 30_000, "{checked:?}");
         }
         let forged = token(&take.0[..take.0.len().min(64)]);
-        assert!(rules.check(&forged, keys, NOW_MS).is_err(), "a forged token was accepted");
+        assert!(validator.check(&forged, keys, NOW_MS).is_err(), "a forged token was accepted");
         drop(auth::unverified_user(&forged, "sub"));
-        drop(KeySet::parse(take.0).map(|other| rules.check(&forged, &other, NOW_MS)));
+        drop(KeySet::parse(take.0).map(|other| validator.check(&forged, &other, NOW_MS)));
     });
 }
 

@@ -7,7 +7,7 @@
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use config::{NodeConfig, Properties};
-use network::{Address, PeerError, PeerExited, PeerRequest, PeerTransport, Reply, ResponseCallback, WatchGuard};
+use network::{Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, Reply, ResponseCallback, WatchGuard};
 use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::metadata_record::MetadataRecord;
 use record::control::{Voter, VoterEndpoint, Voters};
@@ -52,7 +52,7 @@ impl PeerTransport for UnreachablePeers {
         on_response(Err(PeerError::TimedOut));
     }
 
-    fn watch(&self, _: &Address, _: PeerExited) -> WatchGuard {
+    fn watch(&self, _: &Address, _: PeerExitCallback) -> WatchGuard {
         Box::new(())
     }
 }
@@ -86,7 +86,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
             &(Arc::new(UnreachablePeers) as Arc<dyn PeerTransport>),
         )),
         tiered_storage: None,
-        write_ahead_bytes: partition_log::AREA_BYTES,
+        wal_area_bytes: partition_log::AREA_BYTES,
         seed: 7,
         disabled_checks: Default::default(),
         release_memory: |_| {},
@@ -97,7 +97,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
 pub(crate) async fn response(mut reply: Reply) -> Option<network::OutgoingResponse> {
     loop {
         reply = match reply {
-            Reply::BlockingReply(undecided) => undecided.await,
+            Reply::Blocking(undecided) => undecided.await,
             Reply::Deferred(pending) => return pending.await,
             Reply::Ready(outgoing) | Reply::RespondAndClose(outgoing, _) => return Some(outgoing),
             Reply::NoResponse | Reply::Close(_) => return None,
@@ -118,7 +118,7 @@ fn run(mut take: FuzzInput<'_>) {
         }
         clock.advance(u64::from(take.read_u8()) * 128);
         match connection.send_frame(take.read_prefixed()) {
-            reply @ (Reply::Deferred(_) | Reply::BlockingReply(_)) => waiting.push(Box::pin(response(reply))),
+            reply @ (Reply::Deferred(_) | Reply::Blocking(_)) => waiting.push(Box::pin(response(reply))),
             Reply::RespondAndClose(_, reason) | Reply::Close(reason) => {
                 assert!(!reason.is_empty(), "a closed connection should have a reason");
                 connection = node.connect(address);

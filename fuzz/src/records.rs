@@ -36,11 +36,11 @@ pub fn fix_length_and_crc(bytes: &mut [u8], size: usize) -> usize {
     size
 }
 
-fn codec(byte: u8) -> Codec {
+fn codec_from_byte(byte: u8) -> Codec {
     [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd][usize::from(byte) % 5]
 }
 
-fn policy(byte: u8) -> ProducePolicy {
+fn policy_from_byte(byte: u8) -> ProducePolicy {
     ProducePolicy {
         batch_bytes_max: 1 << 20,
         max_decompressed_record_bytes: RECORDS_MAX,
@@ -49,7 +49,7 @@ fn policy(byte: u8) -> ProducePolicy {
         timestamp_before_max_ms: if byte & 2 == 0 { i64::MAX } else { 3_600_000 },
         timestamp_after_max_ms: if byte & 2 == 0 { i64::MAX } else { 3_600_000 },
         compacted: byte & 4 != 0,
-        compression: (byte & 8 != 0).then(|| Compression { codec: codec(byte >> 4), level: None }),
+        compression: (byte & 8 != 0).then(|| Compression { codec: codec_from_byte(byte >> 4), level: None }),
         now: Timestamp(1_700_000_000_000),
     }
 }
@@ -65,14 +65,14 @@ pub fn batch(data: &[u8]) {
         fix_length_and_crc(&mut bytes, size);
     }
     read_all_paths(&bytes);
-    produce(&bytes, &policy(choice));
+    produce(&bytes, &policy_from_byte(choice));
 }
 
 /// Fuzzes a batch payload behind a valid header. The input starts with two bytes that select the policy and codec, and
 /// a two-byte record count.
 pub fn payload(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let (choice, codec) = (take.read_u8(), codec(take.read_u8()));
+    let (choice, codec) = (take.read_u8(), codec_from_byte(take.read_u8()));
     let count = take.read_u16() as i32;
     let header = BatchHeader {
         base_offset: Offset(0),
@@ -92,7 +92,7 @@ pub fn payload(data: &[u8]) {
     let size = bytes.len();
     fix_length_and_crc(&mut bytes, size);
     read_all_paths(&bytes);
-    produce(&bytes, &policy(choice));
+    produce(&bytes, &policy_from_byte(choice));
 }
 
 /// Reads stored batches through every read path.
@@ -197,7 +197,7 @@ fn produce(bytes: &[u8], policy: &ProducePolicy) {
 /// chunk, and compression must round-trip.
 pub fn compression(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let (codec, bound) = (codec(take.read_u8()), usize::from(take.read_u8()) << 10);
+    let (codec, bound) = (codec_from_byte(take.read_u8()), usize::from(take.read_u8()) << 10);
     let mut out = Vec::new();
     let done = with_heap_limit(data.len(), BLOCK + 4 * bound, || decompress(codec, take.0, bound, &mut out));
     assert!(

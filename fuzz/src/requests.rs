@@ -32,7 +32,7 @@ use wire::Format;
 pub const REQUESTS: usize = 100;
 /// The memory that the requests of one input may make the node use.
 const NODE_BYTES: usize = 512 << 20;
-const SECOND_DIR: &str = "/e";
+const SECOND_LOG_DIR: &str = "/e";
 const BROKER_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 
@@ -107,7 +107,7 @@ struct FuzzRun<'a> {
     runtime: &'a Runtime,
     disk: FaultyMemDisk,
     clock: Arc<InputClock>,
-    learned: LearnedValues,
+    learned_values: LearnedValues,
     has_authorizer: bool,
     has_second_dir: bool,
     start_count: u64,
@@ -121,7 +121,7 @@ struct Node {
     /// Connections to the broker listener and the controller listener.
     connections: [SteppedConnection; 2],
     _lag_sampler: tokio::sync::oneshot::Sender<()>,
-    stepped: SteppedNode,
+    stepped_node: SteppedNode,
 }
 
 impl<'a> FuzzRun<'a> {
@@ -138,8 +138,9 @@ impl<'a> FuzzRun<'a> {
         format(&disk, &levels);
         if version.has_directories() {
             let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(Uuid(666)) };
-            partition_log::Disk::create_dir(&disk, Path::new(SECOND_DIR)).expect("the in-memory disk should not fail");
-            meta.store(&disk, Path::new(SECOND_DIR)).expect("the in-memory disk should not fail");
+            partition_log::Disk::create_dir(&disk, Path::new(SECOND_LOG_DIR))
+                .expect("the in-memory disk should not fail");
+            meta.store(&disk, Path::new(SECOND_LOG_DIR)).expect("the in-memory disk should not fail");
         }
         let has_authorizer = rng.below(2) == 0;
         let has_second_dir = version.has_directories();
@@ -147,7 +148,7 @@ impl<'a> FuzzRun<'a> {
             runtime,
             disk,
             clock: Arc::default(),
-            learned: LearnedValues::default(),
+            learned_values: LearnedValues::default(),
             has_authorizer,
             has_second_dir,
             start_count: 0,
@@ -156,7 +157,8 @@ impl<'a> FuzzRun<'a> {
 
     fn config(&self) -> NodeConfig {
         let mut properties = Properties::parse(include_str!("requests/node.properties"));
-        properties.set("log.dirs", if self.has_second_dir { format!("{DIR},{SECOND_DIR}") } else { DIR.to_owned() });
+        properties
+            .set("log.dirs", if self.has_second_dir { format!("{DIR},{SECOND_LOG_DIR}") } else { DIR.to_owned() });
         if self.has_authorizer {
             properties.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
         }
@@ -166,18 +168,22 @@ impl<'a> FuzzRun<'a> {
     fn start(&mut self) -> Node {
         self.start_count += 1;
         let environment = server::Environment { seed: self.start_count, ..environment(&self.disk, &self.clock) };
-        let mut stepped = SteppedNode::start(self.config(), &environment).expect("the node should start");
-        let connections = [BROKER_PORT, CONTROLLER_PORT].map(|port| connect(&mut stepped, port));
-        let mut node =
-            Node { pending_requests: Vec::new(), connections, _lag_sampler: stepped.start_lag_sampler(), stepped };
+        let mut stepped_node = SteppedNode::start(self.config(), &environment).expect("the node should start");
+        let connections = [BROKER_PORT, CONTROLLER_PORT].map(|port| connect(&mut stepped_node, port));
+        let mut node = Node {
+            pending_requests: Vec::new(),
+            connections,
+            _lag_sampler: stepped_node.start_lag_sampler(),
+            stepped_node,
+        };
         self.advance_time(&mut node, 1);
-        assert!(node.stepped.is_ready(), "the node should be ready after starting");
+        assert!(node.stepped_node.is_ready(), "the node should be ready after starting");
         node
     }
 
     /// Scrapes the metrics, then kills the node or cuts its power, and starts it again.
     fn restart(&mut self, mut node: Node, loses_power: bool) -> Node {
-        let mut scrape = Box::pin(node.stepped.scrape());
+        let mut scrape = Box::pin(node.stepped_node.scrape());
         let is_scraped = (0..100).any(|_| {
             let is_ready =
                 node.connections[0].poll(scrape.as_mut(), &mut Context::from_waker(Waker::noop())).is_ready();
@@ -202,13 +208,13 @@ impl<'a> FuzzRun<'a> {
         let message = &MESSAGES[&*format!("{}Request", api.name())];
         let mut frame = [&api.code().to_be_bytes()[..], &version.to_be_bytes(), &[0; 4], b"\0\x01c"].concat();
         frame.extend(message.flexible.contains(&version).then_some(0));
-        let (image, quorum_epoch) = (node.stepped.metadata(), i64::from(node.stepped.quorum().epoch.0));
-        let (learned, now, choices) = (&mut self.learned, self.clock.wall(), Default::default());
+        let (image, quorum_epoch) = (node.stepped_node.metadata(), i64::from(node.stepped_node.quorum().epoch.0));
+        let (learned_values, now, choices) = (&mut self.learned_values, self.clock.wall(), Default::default());
         let mut values = FieldValueGenerator {
             rng,
             extreme_one_in,
             api: api.name(),
-            learned,
+            learned_values,
             image: &image,
             quorum_epoch,
             now,
@@ -218,7 +224,7 @@ impl<'a> FuzzRun<'a> {
         match node.connections[listener].send_frame(&frame) {
             Reply::Close(reason) | Reply::RespondAndClose(_, reason) => {
                 assert!(!reason.contains("failed to decode"), "the generated request should be well-formed: {reason}");
-                node.connections[listener] = connect(&mut node.stepped, [BROKER_PORT, CONTROLLER_PORT][listener]);
+                node.connections[listener] = connect(&mut node.stepped_node, [BROKER_PORT, CONTROLLER_PORT][listener]);
             }
             reply => node.pending_requests.push((api, version, Box::pin(crate::node::response(reply)))),
         }
@@ -230,25 +236,25 @@ impl<'a> FuzzRun<'a> {
         self.clock.advance(millis);
         self.runtime.block_on(tokio::time::advance(Duration::from_millis(millis)));
         for _ in 0..2 {
-            let Node { pending_requests, connections, stepped, .. } = node;
+            let Node { pending_requests, connections, stepped_node, .. } = node;
             pending_requests.retain_mut(|(api, version, pending)| {
                 match connections[0].poll(pending.as_mut(), &mut Context::from_waker(Waker::noop())) {
-                    Poll::Ready(response) => {
-                        response.iter().for_each(|one| learn_from_response(*api, *version, one, &mut self.learned))
-                    }
+                    Poll::Ready(response) => response
+                        .iter()
+                        .for_each(|one| learn_from_response(*api, *version, one, &mut self.learned_values)),
                     Poll::Pending => return true,
                 }
                 false
             });
-            stepped.step_quorum();
-            stepped.run_tasks();
-            crate::node::step_node(stepped);
+            stepped_node.step_quorum();
+            stepped_node.run_tasks();
+            crate::node::step_node(stepped_node);
         }
         if millis > 1 {
-            (0..node.stepped.log_dirs()).for_each(|dir| _ = node.stepped.compact_one_log(dir));
-            node.stepped.move_replicas();
+            (0..node.stepped_node.log_dirs()).for_each(|dir| _ = node.stepped_node.compact_one_log(dir));
+            node.stepped_node.move_replicas();
         }
-        assert_eq!(node.stepped.failed(), None, "a request should not be able to stop the node");
+        assert_eq!(node.stepped_node.failed(), None, "a request should not be able to stop the node");
     }
 }
 

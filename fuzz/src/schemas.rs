@@ -5,7 +5,7 @@ use crate::input::FuzzInput;
 use schema_formats::avro::JsonForm;
 use schema_formats::registry::State;
 use schema_formats::rest::{Request, RouteOutcome, respond};
-use schema_formats::{RoleLabels, Schema, SchemaType};
+use schema_formats::{ReaderWriterLabels, Schema, SchemaType};
 use std::sync::LazyLock;
 use types::Timestamp;
 
@@ -28,8 +28,8 @@ pub fn schema(data: &[u8]) {
     let stored = schema.text();
     let again = parse(kind, &stored).unwrap_or_else(|| panic!("the stored schema does not parse: {stored}"));
     assert_eq!(again.text(), stored);
-    assert_eq!(schema.incompatibilities(&again, RoleLabels::BACKWARD), Some(Vec::new()), "{stored}");
-    drop(schema.normalized());
+    assert_eq!(schema.find_incompatibilities(&again, ReaderWriterLabels::BACKWARD), Some(Vec::new()), "{stored}");
+    drop(schema.normalized_text());
 }
 
 /// The memory allowance for empty values. An array of nulls takes a few bytes regardless of its length, and up to

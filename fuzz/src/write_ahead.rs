@@ -23,7 +23,7 @@ const LOGS: usize = 4;
 /// The number of group commits. Space is reclaimed twice between them, so both areas contain blocks of several
 /// generations.
 const GROUP_COMMITS: usize = 9;
-const AREA_BYTES: u64 = 128 << 10;
+const WAL_AREA_BYTES: u64 = 128 << 10;
 const MAX_EDITS: usize = 8;
 /// The maximum number of bytes that an edit overwrites.
 const MAX_OVERWRITTEN_BYTES: usize = 64;
@@ -48,7 +48,7 @@ fn build_snapshots() -> LogDirSnapshots {
     let root = Path::new(ROOT);
     disk.create_dir(root).expect("the in-memory disk should not fail");
     let mut rng = SeededRng::new(7);
-    let write_ahead = Arc::new(WriteAheadLog::with_area_bytes(as_dyn_disk(&disk), root, &mut rng, AREA_BYTES));
+    let write_ahead = Arc::new(WriteAheadLog::with_area_bytes(as_dyn_disk(&disk), root, &mut rng, WAL_AREA_BYTES));
     let config = Arc::new(LogConfig { segment_bytes: 1_500, ..LogConfig::default() });
     let open = |at: usize| {
         let (partition_dir, id) = (root.join(format!("t-{at}")).into(), Uuid(at as u128 + 1));
@@ -141,9 +141,9 @@ pub fn write_ahead(data: &[u8]) {
         return;
     };
     assert!(!after.contains_key(&wal_path()), "a replayed write-ahead file should be removed");
-    let is_set_aside = after.contains_key(&Path::new(ROOT).join(STALE_WAL_FILE));
+    let is_marked_stale = after.contains_key(&Path::new(ROOT).join(STALE_WAL_FILE));
     assert_eq!(
-        is_set_aside,
+        is_marked_stale,
         !replayed.skipped_segments.is_empty(),
         "the write-ahead file should be kept if and only if replay skipped segments"
     );
@@ -153,7 +153,7 @@ pub fn write_ahead(data: &[u8]) {
         });
     }
     // Simulate a crash just before the file was removed: everything in it is already applied.
-    if !is_set_aside && let Some(bytes) = files.get(&wal_path()) {
+    if !is_marked_stale && let Some(bytes) = files.get(&wal_path()) {
         write(&disk, &wal_path(), bytes);
         replay(&disk, Path::new(ROOT)).expect("a second replay should succeed");
         assert_eq!(read_all_files(&disk), after, "the second replay changed the files");

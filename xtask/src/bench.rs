@@ -6,7 +6,7 @@
 
 use crate::process;
 use crate::steps::Steps;
-use crate::suite::{self, FAST_PROFILE, TEST_PROFILE, binary_path};
+use crate::suite::{self, RELEASE_PROFILE, TEST_PROFILE, binary_path};
 use std::path::Path;
 
 /// The profile of the packages that users install.
@@ -20,11 +20,11 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         suite::build(&Steps::new(root))?;
         command(root, TEST_PROFILE, TEST_PROFILE)
     } else {
-        process::run(root, &["cargo", "build", "--profile", FAST_PROFILE, "--package", "bench"])?;
+        process::run(root, &["cargo", "build", "--profile", RELEASE_PROFILE, "--package", "bench"])?;
         if measures {
             process::run(root, &["cargo", "build", "--profile", DIST_PROFILE])?;
         }
-        command(root, FAST_PROFILE, DIST_PROFILE)
+        command(root, RELEASE_PROFILE, DIST_PROFILE)
     };
     let args = command.iter().chain(args).map(String::as_str);
     process::run(root, &args.collect::<Vec<_>>())

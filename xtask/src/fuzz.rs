@@ -67,7 +67,7 @@ fn run_targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<Target
     for pair in chosen.chunks(PARALLEL_TARGETS) {
         let started: Vec<_> = pair.iter().map(|target| start(root, &binary, target, seconds)).collect();
         for (target, child) in pair.iter().zip(started) {
-            let outcome = finish(target, child?)?;
+            let outcome = finish_target(target, child?)?;
             println!("fuzz {}: {} executions{}", outcome.target, outcome.executions, outcome.failure_summary());
             outcomes.push(outcome);
         }
@@ -144,7 +144,7 @@ fn start(root: &Path, binary: &Path, target: &str, seconds: u32) -> Result<proce
     process::start(root, &[&command[..], &limits[..]].concat())
 }
 
-fn finish(target: &str, started: process::BackgroundCommand) -> Result<TargetResult, String> {
+fn finish_target(target: &str, started: process::BackgroundCommand) -> Result<TargetResult, String> {
     let (success, output) = started.finish()?;
     let executions = output.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
     let executions = executions.and_then(|count| count.trim().parse().ok()).unwrap_or(0);

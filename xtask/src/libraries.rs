@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// The crates that can be published: the two libraries and their dependencies. `cargo package` fails if one of them
 /// depends on any other crate of the workspace, such as a part of the broker.
-const PUBLISHED: [&str; 11] = [
+const PUBLISHED_CRATES: [&str; 11] = [
     "thalweg-auth",
     "thalweg-authorizer",
     "thalweg-client",
@@ -22,7 +22,7 @@ const PUBLISHED: [&str; 11] = [
 /// The guide page whose first `toml` block and first `rust` block make up the starter project.
 const STARTER_PAGE: &str = "rust.md";
 /// The location of the repository in the starter project's manifest.
-const CHECKOUT: &str = "../thalweg/";
+const CHECKOUT_PATH: &str = "../thalweg/";
 
 /// Builds the API documentation with warnings denied, packages the libraries, and compiles the starter project.
 pub(crate) fn check(steps: &Steps<'_>) -> Result<(), String> {
@@ -31,7 +31,7 @@ pub(crate) fn check(steps: &Steps<'_>) -> Result<(), String> {
     // Verification would compile the same sources as the starter project does.
     let mut package = vec!["cargo", "package", "--quiet", "--allow-dirty", "--no-verify"];
     package.extend(["--target-dir", "target/libraries"]);
-    package.extend(PUBLISHED.iter().flat_map(|name| ["--package", name]));
+    package.extend(PUBLISHED_CRATES.iter().flat_map(|name| ["--package", name]));
     steps.run("library packages", &package)?;
 
     let dir = std::env::temp_dir().join(format!("thalweg-starter-{}", std::process::id()));
@@ -48,7 +48,7 @@ fn check_starter(steps: &Steps<'_>, dir: &Path) -> Result<(), String> {
     for (kind, file) in [("toml", "Cargo.toml"), ("rust", "src/main.rs")] {
         let block = blocks.iter().find(|block| block.info_string == kind);
         let block = block.ok_or_else(|| format!("{STARTER_PAGE} has no `{kind}` block"))?;
-        let text = block.text.replace(CHECKOUT, &format!("{}/", steps.root.display()));
+        let text = block.text.replace(CHECKOUT_PATH, &format!("{}/", steps.root.display()));
         std::fs::write(dir.join(file), text).map_err(io_error)?;
     }
     std::fs::copy(steps.root.join("Cargo.lock"), dir.join("Cargo.lock")).map_err(io_error)?;

@@ -60,7 +60,7 @@ fn main() -> ExitCode {
 /// Runs the simulator, passing the arguments through.
 fn simulate(args: &[String]) -> Result<(), String> {
     let mut command =
-        vec!["cargo", "run", "--quiet", "--profile", suite::FAST_PROFILE, "--package", "thalweg-simulator", "--"];
+        vec!["cargo", "run", "--quiet", "--profile", suite::RELEASE_PROFILE, "--package", "thalweg-simulator", "--"];
     command.extend(args.iter().map(String::as_str));
     process::run(&root(), &command)
 }

@@ -23,7 +23,7 @@ pub(crate) struct Steps<'a> {
     test_counts: Mutex<TestCounts>,
     timings: Mutex<Vec<StepTiming>>,
     /// The number of [`Steps::in_parallel`] calls in progress.
-    in_parallel: AtomicUsize,
+    active_parallel_calls: AtomicUsize,
 }
 
 /// The time that a step took.
@@ -35,7 +35,12 @@ struct StepTiming {
 
 impl<'a> Steps<'a> {
     pub(crate) fn new(root: &'a Path) -> Steps<'a> {
-        Steps { root, test_counts: Mutex::default(), timings: Mutex::default(), in_parallel: AtomicUsize::new(0) }
+        Steps {
+            root,
+            test_counts: Mutex::default(),
+            timings: Mutex::default(),
+            active_parallel_calls: AtomicUsize::new(0),
+        }
     }
 
     /// Runs a command, and fails if it does.
@@ -70,14 +75,18 @@ impl<'a> Steps<'a> {
     }
 
     /// Runs both closures concurrently.
-    pub(crate) fn in_parallel<A: Send, B>(&self, one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
-        self.in_parallel.fetch_add(1, Relaxed);
+    pub(crate) fn run_in_parallel<A: Send, B>(
+        &self,
+        one: impl FnOnce() -> A + Send,
+        other: impl FnOnce() -> B,
+    ) -> (A, B) {
+        self.active_parallel_calls.fetch_add(1, Relaxed);
         let done = std::thread::scope(|scope| {
             let one = scope.spawn(one);
             let other = other();
             (one.join(), other)
         });
-        self.in_parallel.fetch_sub(1, Relaxed);
+        self.active_parallel_calls.fetch_sub(1, Relaxed);
         match done {
             (Ok(one), other) => (one, other),
             (Err(panic), _) => std::panic::resume_unwind(panic),
@@ -131,7 +140,7 @@ impl<'a> Steps<'a> {
     }
 
     fn print(&self, name: &str, line: &str) {
-        if self.in_parallel.load(Relaxed) > 0 {
+        if self.active_parallel_calls.load(Relaxed) > 0 {
             println!("{name}: {line}");
         } else {
             println!("{line}");
@@ -177,7 +186,7 @@ mod tests {
     fn concurrent_steps_both_run_and_are_reported() {
         let steps = Steps::new(Path::new("."));
         let run = |name, command: &[&str]| steps.run(name, command);
-        let (one, other) = steps.in_parallel(|| run("one", &["true"]), || run("other", &["false"]));
+        let (one, other) = steps.run_in_parallel(|| run("one", &["true"]), || run("other", &["false"]));
         assert!(one.is_ok() && other.is_err());
         assert_eq!(steps.timings.lock().expect("the lock should not be poisoned").len(), 2);
     }

@@ -13,7 +13,7 @@ const PROPTEST_SEED_ENV: &str = "PROPTEST_RNG_SEED=44";
 /// The profile that optimizes the hot code of the node and the simulator.
 pub(crate) const TEST_PROFILE: &str = "testing";
 /// The fully optimized profile, for long simulator runs and timed workloads.
-pub(crate) const FAST_PROFILE: &str = "release";
+pub(crate) const RELEASE_PROFILE: &str = "release";
 
 /// The node and its test drivers. Every optimized build names the same packages, because feature unification depends on
 /// the set; a different set would recompile most crates.
@@ -69,15 +69,15 @@ pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
 /// alongside the simulator. An error from `checks` only stops its own track.
 pub(crate) fn run_all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     let harness_tests = || {
-        steps.in_parallel(|| build(steps), || fetch_external_tools(steps)).0.map(|()| {
+        steps.run_in_parallel(|| build(steps), || fetch_external_tools(steps)).0.map(|()| {
             run_conformance_sharded(steps);
-            steps.in_parallel(
+            steps.run_in_parallel(
                 || run_optimized_tests(steps, "sim and fuzz", "*", &[]),
                 || run_harness(steps, "crash", &[]),
             );
         })
     };
-    let (built, checked) = steps.in_parallel(harness_tests, || checks().map(|()| run_workspace_tests(steps)));
+    let (built, checked) = steps.run_in_parallel(harness_tests, || checks().map(|()| run_workspace_tests(steps)));
     match built {
         Ok(()) if checked.is_ok() => run_harness_as_step(steps, "clients 3", "conformance", &[RUN_LAST_SCENARIO]),
         Ok(()) => {}
@@ -134,7 +134,7 @@ fn run_conformance_sharded(steps: &Steps<'_>) {
     let shared = dir.display().to_string();
     let half =
         |name| run_harness_as_step(steps, name, "conformance", &["--share", &shared, "--skip", RUN_LAST_SCENARIO]);
-    steps.in_parallel(|| half("clients 1"), || half("clients 2"));
+    steps.run_in_parallel(|| half("clients 1"), || half("clients 2"));
     if let Err(error) = std::fs::remove_dir_all(&dir) {
         steps.record_failure(&format!("{}: {error}", dir.display()));
     }

@@ -17,7 +17,7 @@ pub(crate) struct TestCounts {
     /// The first lines of each failure.
     failures: Vec<String>,
     /// How many more lines may belong to the last failure.
-    lines_left: usize,
+    failure_lines_left: usize,
 }
 
 impl TestCounts {
@@ -45,12 +45,12 @@ impl TestCounts {
     /// thread's panic message.
     fn capture_failure(&mut self, line: &str) {
         if line.contains(" ... FAILED") || (line.starts_with("thread '") && line.contains(" panicked at ")) {
-            self.lines_left = LINES_PER_FAILURE;
+            self.failure_lines_left = LINES_PER_FAILURE;
         } else if line.is_empty() || line.starts_with("test ") || line.starts_with("stack backtrace") {
-            self.lines_left = 0;
+            self.failure_lines_left = 0;
         }
-        if self.lines_left > 0 {
-            self.lines_left -= 1;
+        if self.failure_lines_left > 0 {
+            self.failure_lines_left -= 1;
             self.failures.push(line.to_owned());
         }
     }

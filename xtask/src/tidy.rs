@@ -24,16 +24,16 @@ pub(crate) struct Finding {
     /// The problem and its fix.
     pub(crate) message: String,
     /// Whether this is only a warning, which is printed but does not fail the check.
-    pub(crate) warning: bool,
+    pub(crate) is_warning: bool,
 }
 
 impl Finding {
     fn new(at: impl Into<String>, message: impl Into<String>) -> Finding {
-        Finding { location: at.into(), message: message.into(), warning: false }
+        Finding { location: at.into(), message: message.into(), is_warning: false }
     }
 
     fn warning(at: impl Into<String>, message: impl Into<String>) -> Finding {
-        Finding { warning: true, ..Finding::new(at, message) }
+        Finding { is_warning: true, ..Finding::new(at, message) }
     }
 }
 
@@ -68,9 +68,9 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 }
 
 fn report(findings: &[Finding], files: usize) -> Result<(), String> {
-    let broken = findings.iter().filter(|finding| !finding.warning).count();
+    let broken = findings.iter().filter(|finding| !finding.is_warning).count();
     for finding in findings {
-        let kind = if finding.warning { "wish" } else { "broken" };
+        let kind = if finding.is_warning { "wish" } else { "broken" };
         println!("{kind}: {}: {}", finding.location, finding.message);
     }
     println!("tidy: {files} files, {broken} violations, {} warnings", findings.len() - broken);

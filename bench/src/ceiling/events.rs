@@ -80,8 +80,8 @@ fn poll_connection(
         while let Some(response) = session.next()? {
             match response {
                 RequestOutcome::Done => {}
-                RequestOutcome::FileRange { partition, start, length } => {
-                    copy_file_range(session, &partition.file, start, length)?
+                RequestOutcome::FileRange { partition, file_position, length } => {
+                    copy_file_range(session, &partition.file, file_position, length)?
                 }
                 RequestOutcome::Wait(fetch) => waiting.push((id, fetch)),
             }
@@ -107,8 +107,8 @@ fn complete_waiting_fetches(
             waiting.swap_remove(at);
             continue;
         };
-        if let Some(RequestOutcome::FileRange { partition, start, length }) = session.try_fetch(fetch, false) {
-            copy_file_range(session, &partition.file, start, length)?;
+        if let Some(RequestOutcome::FileRange { partition, file_position, length }) = session.try_fetch(fetch, false) {
+            copy_file_range(session, &partition.file, file_position, length)?;
             send(stream, session);
             waiting.swap_remove(at);
         } else {

@@ -79,16 +79,20 @@ impl Broker {
     /// Creates a topic's files, or those of its additional partitions.
     pub fn create(&self, name: &[u8], partitions: i32) -> Result<(), TestError> {
         let text = String::from_utf8_lossy(name);
-        let mut created = self.topic(name).map(|topic| topic.partitions.clone()).unwrap_or_default();
-        for index in created.len()..usize::try_from(partitions).unwrap_or(0) {
+        let mut topic_partitions = self.topic(name).map(|topic| topic.partitions.clone()).unwrap_or_default();
+        for index in topic_partitions.len()..usize::try_from(partitions).unwrap_or(0) {
             let dir = self.data.join(format!("{text}-{index}"));
             std::fs::create_dir_all(&dir).context(dir.display())?;
             let path = dir.join("00000000000000000000.log");
             let file = File::options().create(true).truncate(true).read(true).write(true).open(&path);
             let file = file.context(path.display())?;
-            created.push(Arc::new(Partition { file, inner: Mutex::default(), data_available: Condvar::new() }));
+            topic_partitions.push(Arc::new(Partition {
+                file,
+                inner: Mutex::default(),
+                data_available: Condvar::new(),
+            }));
         }
-        lock(&self.topics).insert(name.to_vec(), Arc::new(Topic { partitions: created }));
+        lock(&self.topics).insert(name.to_vec(), Arc::new(Topic { partitions: topic_partitions }));
         Ok(())
     }
 

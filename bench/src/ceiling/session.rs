@@ -29,7 +29,7 @@ pub enum RequestOutcome {
         /// The partition whose file to read.
         partition: Arc<Partition>,
         /// The position in the file.
-        start: u64,
+        file_position: u64,
         /// The number of bytes.
         length: usize,
     },
@@ -215,7 +215,7 @@ impl Session {
         out.count(1).i32(fetch.index).i16(0).i64(visible).i64(visible).i64(0).i32(-1).i32(-1).count(length);
         self.output = out.0;
         self.size(start, length);
-        Some(RequestOutcome::FileRange { partition: Arc::clone(&fetch.partition), start: from, length })
+        Some(RequestOutcome::FileRange { partition: Arc::clone(&fetch.partition), file_position: from, length })
     }
 
     /// Handles all unmeasured requests, and the one small measured request: Metadata for no topics.

@@ -139,16 +139,16 @@ fn receive_loop(
         while let Some(response) = session.next()? {
             match response {
                 RequestOutcome::Done => {}
-                RequestOutcome::FileRange { partition, start, length } => {
-                    stream.send_file_range(&session.output, &partition.file, start, length)?;
+                RequestOutcome::FileRange { partition, file_position, length } => {
+                    stream.send_file_range(&session.output, &partition.file, file_position, length)?;
                     session.output.clear();
                 }
                 RequestOutcome::Wait(fetch) => {
                     fetch.partition.wait_for_offset(fetch.offset, fetch.max_wait);
-                    if let Some(RequestOutcome::FileRange { partition, start, length }) =
+                    if let Some(RequestOutcome::FileRange { partition, file_position, length }) =
                         session.try_fetch(&fetch, true)
                     {
-                        stream.send_file_range(&session.output, &partition.file, start, length)?;
+                        stream.send_file_range(&session.output, &partition.file, file_position, length)?;
                         session.output.clear();
                     }
                 }

@@ -41,13 +41,13 @@ pub fn with_background_load<T>(
         let stop = &stop;
         let threads: Vec<_> =
             requests.iter().map(|request| scope.spawn(move || request_loop(address, request, stop))).collect();
-        let done = work();
+        let result = work();
         stop.store(true, Ordering::Relaxed);
         let counts = threads.into_iter().map(|thread| {
             thread.join().map_err(|_| TestError::Failed("a bystander's thread panicked".to_owned())).flatten()
         });
         let counts = counts.collect::<Result<Vec<_>, _>>()?;
-        Ok((done?, counts))
+        Ok((result?, counts))
     })
 }
 
@@ -58,11 +58,11 @@ pub fn pause(time: Duration) -> Result<(), TestError> {
     Ok(())
 }
 
-fn request_loop(address: &str, background: &BackgroundRequest, done: &AtomicBool) -> Result<LoadStats, TestError> {
+fn request_loop(address: &str, background: &BackgroundRequest, stop: &AtomicBool) -> Result<LoadStats, TestError> {
     let mut connection = Connection::open(address)?;
     let mut request = background.request.clone();
     let mut counts = LoadStats::default();
-    while !done.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         let sent = now();
         let error = Reader::error_code_at(connection.round_trip(&mut request)?, background.error_code_position)?;
         counts.add(request.len(), now() - sent);

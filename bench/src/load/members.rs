@@ -83,12 +83,12 @@ impl GroupLoadStats {
 pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(), TestError> {
     let until = now() + STABLE_DEADLINE;
     loop {
-        let error = Reader::error_code_at(connection.round_trip(&mut requests::find_coordinator(group))?, 8)?;
-        if error == 0 {
+        let error_code = Reader::error_code_at(connection.round_trip(&mut requests::find_coordinator(group))?, 8)?;
+        if error_code == 0 {
             return Ok(());
         }
-        ensure(COORDINATOR_NOT_READY_ERRORS.contains(&error) && now() < until, || {
-            format!("FindCoordinator returned error {error}")
+        ensure(COORDINATOR_NOT_READY_ERRORS.contains(&error_code) && now() < until, || {
+            format!("FindCoordinator returned error {error_code}")
         })?;
     }
 }
@@ -190,9 +190,9 @@ impl<'a> Member<'a> {
     }
 
     fn leave(&self, connection: &mut Connection) -> Result<(), TestError> {
-        let error =
+        let error_code =
             Reader::error_code_at(connection.round_trip(&mut requests::leave_group(&self.group, &self.id))?, 8)?;
-        ensure(error == 0, || format!("LeaveGroup returned error {error}"))
+        ensure(error_code == 0, || format!("LeaveGroup returned error {error_code}"))
     }
 
     /// Rejoins until the leader's assignment shows that the group is complete.
@@ -213,7 +213,7 @@ impl<'a> Member<'a> {
             match Reader::error_code_at(reply, 8)? {
                 0 => {}
                 REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => continue,
-                error => return fail(format!("SyncGroup returned error {error}")),
+                error_code => return fail(format!("SyncGroup returned error {error_code}")),
             }
             let mut assignment = Reader::new(reply);
             assignment.position = 10;
@@ -231,8 +231,8 @@ impl<'a> Member<'a> {
         match reply.i16()? {
             0 => {}
             REBALANCE_IN_PROGRESS => return Ok(None),
-            error if COORDINATOR_NOT_READY_ERRORS.contains(&error) => return Ok(None),
-            error => return fail(format!("JoinGroup returned error {error}")),
+            error_code if COORDINATOR_NOT_READY_ERRORS.contains(&error_code) => return Ok(None),
+            error_code => return fail(format!("JoinGroup returned error {error_code}")),
         }
         self.generation = reply.i32()?;
         reply.string()?; // protocol
@@ -254,7 +254,7 @@ impl<'a> Member<'a> {
             match Reader::error_code_at(connection.round_trip(request)?, 8)? {
                 0 => heartbeat_backoff(),
                 REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => return Ok(()),
-                error => return fail(format!("Heartbeat returned error {error}")),
+                error_code => return fail(format!("Heartbeat returned error {error_code}")),
             }
         }
     }
@@ -271,12 +271,12 @@ fn send_repeatedly(
     connection: &mut Connection,
     request: &mut [u8],
     time: Duration,
-    error: impl Fn(&[u8]) -> Result<i16, TestError>,
+    parse_error_code: impl Fn(&[u8]) -> Result<i16, TestError>,
 ) -> Result<(u64, Duration), TestError> {
     let (started, mut count) = (now(), 0);
     while now() - started < time {
-        let error = error(connection.round_trip(request)?)?;
-        ensure(error == 0, || format!("the broker returned error {error}"))?;
+        let parse_error_code = parse_error_code(connection.round_trip(request)?)?;
+        ensure(parse_error_code == 0, || format!("the broker returned error {parse_error_code}"))?;
         count += 1;
     }
     Ok((count, now() - started))

@@ -38,8 +38,8 @@ pub fn create_replicated(
     let new = NewTopic { partitions: Some(first), replication_factor: Some(3), ..new_topic(topic, configs) };
     with_admin(address, async |admin| {
         admin.create_topic(&new, false).await?;
-        for created in (first..partitions).step_by(PARTITIONS_PER_CREATE as usize) {
-            admin.create_partitions(topic, partitions.min(created + PARTITIONS_PER_CREATE), false).await?;
+        for batch_start in (first..partitions).step_by(PARTITIONS_PER_CREATE as usize) {
+            admin.create_partitions(topic, partitions.min(batch_start + PARTITIONS_PER_CREATE), false).await?;
         }
         Ok(())
     })

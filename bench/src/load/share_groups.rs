@@ -76,7 +76,7 @@ pub fn consume(
     plan: &Plan<'_>,
     on_start: impl FnOnce() -> Result<(), TestError>,
 ) -> Result<u64, TestError> {
-    let mut started = Ok(());
+    let mut start_result = Ok(());
     let count = block_on(async {
         let client = connect(address, plan.topic).await?;
         let ready = Rc::new(Barrier::new(plan.members + 1));
@@ -87,7 +87,7 @@ pub fn consume(
             })
             .collect();
         ready.wait().await;
-        started = on_start();
+        start_result = on_start();
         ready.wait().await;
         let mut count = 0;
         for task in tasks {
@@ -95,7 +95,7 @@ pub fn consume(
         }
         Ok(count)
     })?;
-    started.context("starting the measurement").map(|()| count)
+    start_result.context("starting the measurement").map(|()| count)
 }
 
 async fn read(mut member: ShareConsumer, ready: Rc<Barrier>, time: Duration) -> Result<u64, Error> {
@@ -129,17 +129,17 @@ pub fn measure_handoff(address: &str, topic: &str, time: Duration) -> Result<Loa
         let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
         let (mut holder, mut other) = (member(&client, topic, 1), member(&client, topic, 1));
         send(&producer, topic, 0, HANDOFF_VALUE).await?;
-        let mut held = next(&mut holder).await?;
+        let mut record = next(&mut holder).await?;
         let (mut counts, mut until) = (LoadStats::default(), None);
         while until.is_none_or(|until| now() < until) {
             let mut deliveries = 0;
-            held[0].for_each(&mut |_, count| {
+            record[0].for_each(&mut |_, count| {
                 deliveries = count;
                 ControlFlow::Break(())
             })?;
             let ack_type =
                 if deliveries < MAX_DELIVERIES { AcknowledgeType::Released } else { AcknowledgeType::Accepted };
-            holder.acknowledge(&held[0], ack_type);
+            holder.acknowledge(&record[0], ack_type);
             let started = now();
             let ack = async {
                 holder.commit().await?;
@@ -151,7 +151,7 @@ pub fn measure_handoff(address: &str, topic: &str, time: Duration) -> Result<Loa
             };
             let (ack, received) = tokio::join!(ack, next(&mut other));
             ack?;
-            held = received?;
+            record = received?;
             if ack_type == AcknowledgeType::Released && until.is_some() {
                 counts.add(HANDOFF_VALUE.len(), now() - started);
             }

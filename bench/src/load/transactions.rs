@@ -38,7 +38,7 @@ pub struct Committed {
     /// The time from the first record to the commit response.
     pub transactions: LoadStats,
     /// The time of the commit alone, when the records are already on disk.
-    pub commits: LoadStats,
+    pub commit_stats: LoadStats,
 }
 
 /// Commits transactions with one record per partition.
@@ -72,7 +72,7 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, TestError> {
                     producer.flush().await?;
                     let flushed = now();
                     producer.commit().await?;
-                    committed.commits.add(0, now() - flushed);
+                    committed.commit_stats.add(0, now() - flushed);
                     committed.transactions.add(RECORD * partitions as usize, now() - started);
                 }
                 Ok::<Committed, Error>(committed)
@@ -82,7 +82,7 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, TestError> {
         for task in tasks.collect::<Vec<_>>() {
             let done = task.await.map_err(|error| Error::Invalid(error.to_string()))??;
             all.transactions.merge(done.transactions);
-            all.commits.merge(done.commits);
+            all.commit_stats.merge(done.commit_stats);
         }
         Ok(all)
     })

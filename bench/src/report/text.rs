@@ -19,7 +19,7 @@ pub fn print(row: &Row) {
 /// Returns the names and units of all metrics of a case, in order of appearance.
 pub fn metric_names_and_units(row: &Row) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = Vec::new();
-    for series in row.contests.iter().flat_map(|results| &results.figures) {
+    for series in row.contests.iter().flat_map(|series_results| &series_results.figures) {
         if !found.iter().any(|(name, _)| *name == series.name) {
             found.push((series.name.clone(), series.unit.clone()));
         }

@@ -52,7 +52,7 @@ fn time_authorize_ns(authorizer: &Authorizer) -> Result<f64, TestError> {
         let which = at as usize % FEW_ACLS;
         let user = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"][which];
         let action = Action {
-            principal: Principal { resource_type: "User", name: user },
+            principal: Principal { principal_type: "User", name: user },
             host,
             operation: if which.is_multiple_of(3) { Operation::Read } else { Operation::Write },
             resource: Resource::topic(&topics[which]),

@@ -11,7 +11,7 @@ use crate::metrics::{
     BenchMetric, DELETED_OPEN, FETCHES_GO, FETCHES_JAVA, RoundMetrics, Row, SLOWEST_PRODUCE, SPACE_RECLAIM_TIME,
 };
 use crate::resource_usage;
-use crate::rounds::{BenchCase, Contestant, run_alternating, run_interleaved};
+use crate::rounds::{BenchCase, BenchContestant, run_alternating, run_interleaved};
 use crate::wire::{batch, requests};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::process::{CLIENT_DEADLINE, now, poll_until};
@@ -81,7 +81,7 @@ fn measure_space_reclaim(lab: &BenchContext<'_>, on: &BrokerUnderTest, topic: &s
 }
 
 fn free_bytes(lab: &BenchContext<'_>) -> Result<u64, TestError> {
-    let stat = rustix::fs::statvfs(&lab.scenario.dir).context("statvfs")?;
+    let stat = rustix::fs::statvfs(&lab.scenario_context.dir).context("statvfs")?;
     Ok(stat.f_bavail * stat.f_frsize)
 }
 
@@ -91,7 +91,7 @@ struct FetchCountingNode {
     proxy: Proxy,
 }
 
-impl Contestant for FetchCountingNode {
+impl BenchContestant for FetchCountingNode {
     fn name(&self) -> &'static str {
         self.node.name
     }
@@ -100,8 +100,8 @@ impl Contestant for FetchCountingNode {
 /// Measures fetches after a deletion. `other` is another topic that the consumers read, or empty.
 fn run_fetches_case(lab: &BenchContext<'_>, case: &str, other: &str) -> Result<Row, TestError> {
     let start = |name| {
-        let port = lab.scenario.port();
-        let plan = lab.plan(name)?.with("auto.create.topics.enable", "false").behind_proxy(port);
+        let port = lab.scenario_context.port();
+        let plan = lab.plan(name)?.with_config("auto.create.topics.enable", "false").behind_proxy(port);
         let proxy = Proxy::start(port, &plan.address(), ProxyFault::NoFault)?;
         let node = lab.start(name, &plan)?;
         admin::create_empty(&node.address, OTHER_TOPIC, 1, &[])?;
@@ -134,7 +134,7 @@ fn count_fetches(
     [topic, other]: [&str; 2],
 ) -> Result<u64, TestError> {
     admin::create(&on.node.address, topic, 1, &[])?;
-    let mut consumer = TablePeer::start(family, &on.proxy.address, &[], &lab.scenario.dir)?;
+    let mut consumer = TablePeer::start(family, &on.proxy.address, &[], &lab.scenario_context.dir)?;
     let unread = on.proxy.fetch_count();
     consumer.run_command(format!("open reader {topic} 0 {other}").trim_end())?;
     let read = consumer.run_command("take reader 1")?;

@@ -99,11 +99,13 @@ fn run_round(
     match fault {
         FailoverFault::Kill => on.kill(id)?,
         FailoverFault::NetworkPartition => on.isolate(id)?,
-        FailoverFault::Restart => on.stop(id).and_then(|()| on.restart(lab.scenario, id)).and_then(|()| recover())?,
+        FailoverFault::Restart => {
+            on.stop(id).and_then(|()| on.restart(lab.scenario_context, id)).and_then(|()| recover())?
+        }
     }
     let settled = producer.await_acks_and_stop()?;
     match fault {
-        FailoverFault::Kill => on.restart(lab.scenario, id)?,
+        FailoverFault::Kill => on.restart(lab.scenario_context, id)?,
         FailoverFault::NetworkPartition => on.reconnect(id)?,
         FailoverFault::Restart => {}
     }
@@ -149,14 +151,14 @@ fn measure_controller_failover(lab: &BenchContext<'_>, on: &Cluster, number: usi
         let (started, mut attempt) = (now(), 0);
         on.kill(active)?;
         // A failed request may still have created its topic, so each attempt uses a new name.
-        let created = || {
+        let try_create = || {
             attempt += 1;
             Ok(replicas::create_replicated(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
         };
-        poll_until(CLIENT_DEADLINE, || "still unable to create a topic".to_owned(), created)?;
+        poll_until(CLIENT_DEADLINE, || "still unable to create a topic".to_owned(), try_create)?;
         Ok(now() - started)
     })?;
-    on.restart(lab.scenario, active)?;
+    on.restart(lab.scenario_context, active)?;
     admin::delete(&address, &topic)?;
     let ([produce], [fetch]) = (counts[0].quantiles_us([1.0]), counts[1].quantiles_us([1.0]));
     Ok(RoundMetrics::default()

@@ -71,10 +71,10 @@ fn run_cached_fetch(
     };
     let row = run_interleaved(lab.options, case, &contestants, |on, _| {
         let until = StopCondition::new(lab.options.time, u64::MAX);
-        let done = measure_load(on, || {
+        let result = measure_load(on, || {
             run_parallel(readers, |_| consume_repeatedly(&on.address, TOPIC, 0, max_bytes, &until))
         })?;
-        Ok(done.transfer_metrics())
+        Ok(result.transfer_metrics())
     })?;
     contestants.iter().try_for_each(|on| admin::delete(&on.address, TOPIC))?;
     Ok(row)
@@ -114,12 +114,12 @@ fn run_cold_read_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
             .to_owned(),
         guarantee: super::latency::PAGE_CACHE,
     };
-    let row = run_interleaved(lab.options, case, &contestants, |on, round| run_hot_round(lab, on, round))?;
+    let row = run_interleaved(lab.options, case, &contestants, |on, round| run_cold_read_round(lab, on, round))?;
     contestants.iter().try_for_each(|on| admin::delete(&on.address, COLD_TOPIC))?;
     Ok(row)
 }
 
-fn run_hot_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<RoundMetrics, TestError> {
+fn run_cold_read_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<RoundMetrics, TestError> {
     evict_from_page_cache(&on.partition_dir(COLD_TOPIC, 0))?;
     let topic = format!("hot-{}", round.number);
     admin::create(&on.address, &topic, 1, &[])?;
@@ -127,7 +127,7 @@ fn run_hot_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> 
     let records = (lab.options.time.as_secs_f64() / RECORD_INTERVAL.as_secs_f64()) as u32;
     let stop = AtomicBool::new(false);
     let mut cold = LoadStats::default();
-    let done = measure_load(on, || {
+    let result = measure_load(on, || {
         std::thread::scope(|scope| {
             // Read the log once, evict it from the page cache, and repeat.
             let reader = scope.spawn(|| {
@@ -146,14 +146,14 @@ fn run_hot_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> 
         })
     })?;
     on.remove(&topic)?;
-    let (mut hot, seconds) = (done.stats, done.seconds);
+    let (mut hot, seconds) = (result.stats, result.seconds);
     let [p50, p99, p999] = hot.quantiles_us([0.5, 0.99, 0.999]);
     Ok(RoundMetrics::default()
         .with(P50, p50)
         .with(P99, p99)
         .with(P999, p999)
         .with(COLD_READ_RATE, cold.bytes as f64 / 1e6 / seconds)
-        .with(CPU_REQUEST, done.cpu_seconds / (hot.requests + cold.requests) as f64 * 1e6))
+        .with(CPU_REQUEST, result.cpu_seconds / (hot.requests + cold.requests) as f64 * 1e6))
 }
 
 /// Writes back a partition's log files and evicts them from the page cache.

@@ -2,7 +2,7 @@
 
 use super::Entry;
 use crate::admin;
-use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, KAFKA, warm_up};
+use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, KAFKA, warm_up_jvm};
 use crate::load::members::{GroupLoadConfig, run_group_load};
 use crate::metrics::{COMMIT_RATE, CPU_REQUEST, HEARTBEAT_RATE, MEMORY, RoundMetrics, Row, STABLE};
 use crate::resource_usage;
@@ -24,8 +24,8 @@ fn groups(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     let mut contestants =
         ours.map(|name| lab.start(name, &lab.plan(name)?).map(Rc::new)).collect::<Result<Vec<_>, _>>()?;
     if lab.options.include_kafka {
-        let kafka = lab.start(KAFKA, &lab.plan(KAFKA)?.with("log.flush.interval.messages", "1"))?;
-        warm_up(&kafka)?;
+        let kafka = lab.start(KAFKA, &lab.plan(KAFKA)?.with_config("log.flush.interval.messages", "1"))?;
+        warm_up_jvm(&kafka)?;
         contestants.push(Rc::new(kafka));
     }
     for on in &contestants {

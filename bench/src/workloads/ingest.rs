@@ -154,7 +154,7 @@ impl IngestCase {
             load: format!("{}; records of 100 B, fresh files; {} rounds", self.description, options.rounds),
             guarantee: if self.acks == 1 { PAGE_CACHE } else { FSYNC_GUARANTEE },
         };
-        let fdatasync_path = lab.scenario.path("fdatasync");
+        let fdatasync_path = lab.scenario_context.path("fdatasync");
         let row = run_interleaved(&options, case, &contestants, |on, round| {
             let measure = self.run_round(lab, on, round)?;
             if on.name == CEILING && self.ceiling_config.disk == Disk::Sync {

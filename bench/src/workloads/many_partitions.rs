@@ -83,7 +83,7 @@ fn run_round_robin(lab: &BenchContext<'_>, crowd: &SharedNodes, spread: i32) -> 
     // The ceiling gets only the partitions that are written. The overhead of the others is specific to each broker.
     admin::create(&ceiling.address, TOPIC, spread, &[])?;
     let mut contestants = vec![Rc::new(ceiling)];
-    contestants.extend(running(&crowd.borrow()));
+    contestants.extend(running_nodes(&crowd.borrow()));
     let case = BenchCase {
         workload: "partitions",
         name: format!("partitions-{spread}"),
@@ -100,7 +100,7 @@ fn run_round_robin(lab: &BenchContext<'_>, crowd: &SharedNodes, spread: i32) -> 
     })
 }
 
-fn running(residents: &[RestartableNode]) -> Vec<Rc<BrokerUnderTest>> {
+fn running_nodes(residents: &[RestartableNode]) -> Vec<Rc<BrokerUnderTest>> {
     residents.iter().filter_map(|resident| resident.running.clone()).collect()
 }
 
@@ -111,7 +111,7 @@ fn start_empty(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<Row, TestE
     let plans = names.iter().map(|name| lab.plan(name)).collect::<Result<Vec<_>, _>>()?;
     for round in 0..=lab.options.rounds {
         for ((&name, plan), results) in names.iter().zip(&plans).zip(&mut contests) {
-            let (on, measure) = lab.with_jvms_paused(&running(&crowd.borrow()), || start(lab, name, plan))?;
+            let (on, measure) = lab.with_jvms_paused(&running_nodes(&crowd.borrow()), || start(lab, name, plan))?;
             let measure = measure_shutdown(on, measure)?;
             // The first startup formats the directory.
             if round > 0 {
@@ -138,7 +138,7 @@ fn measure_restart(lab: &BenchContext<'_>, crowd: &SharedNodes, name: &str, kill
                 return fail(format!("{} is still in use", residents[at].name));
             };
             let (on, measure) = lab
-                .with_jvms_paused(&running(&residents), || {
+                .with_jvms_paused(&running_nodes(&residents), || {
                     let stopped = if kill {
                         on.kill().map(|()| RoundMetrics::default())?
                     } else {

@@ -105,7 +105,7 @@ fn run_round(
         with_background_load(&on.address, &[single_produce(TOPIC)], || pause(lab.options.time))?;
     let ([p99], [sync]) = (baseline[0].quantiles_us([0.99]), produce_only[0].quantiles_us([0.5]));
     let stolen = resource_usage::cpu_steal_seconds()?;
-    let (create_ms, created) = time_with_background_load(on, requests, || {
+    let (create_ms, create_stats) = time_with_background_load(on, requests, || {
         admin::create_empty(&on.address, LARGE_TOPIC, PARTITIONS, &[])?;
         on.await_partition_dirs(LARGE_TOPIC, |count| count == PARTITIONS as usize)
     })?;
@@ -118,9 +118,11 @@ fn run_round(
         .with(P99, p99)
         .with(TOPIC_CREATION_TIME, create_ms)
         .with(REMOVING, removing);
-    for (metric, (mut created, mut removed)) in MAX_LATENCY_METRICS.into_iter().zip(created.into_iter().zip(removed)) {
-        let ([created], [removed]) = (created.quantiles_us([1.0]), removed.quantiles_us([1.0]));
-        measure = measure.with(metric, created.max(removed));
+    for (metric, (mut create_stats, mut removed)) in
+        MAX_LATENCY_METRICS.into_iter().zip(create_stats.into_iter().zip(removed))
+    {
+        let ([create_stats], [removed]) = (create_stats.quantiles_us([1.0]), removed.quantiles_us([1.0]));
+        measure = measure.with(metric, create_stats.max(removed));
     }
     Ok(measure.with(CPU_STEAL, (resource_usage::cpu_steal_seconds()? - stolen) * 1e5 / (create_ms + removing)))
 }

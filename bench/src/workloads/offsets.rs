@@ -30,7 +30,7 @@ fn offsets(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     let names: &[&'static str] = if lab.options.include_kafka { &[THALWEG, KAFKA] } else { &[THALWEG] };
     let mut nodes = Vec::new();
     for &name in names {
-        let plan = lab.plan(name)?.with("offsets.topic.num.partitions", "1");
+        let plan = lab.plan(name)?.with_config("offsets.topic.num.partitions", "1");
         let on = lab.start(name, &plan)?;
         admin::create(&on.address, TOPIC, PARTITIONS, &[])?;
         commit(&on.address).context(format!("committing offsets to {name}"))?;

@@ -112,7 +112,7 @@ impl Stream {
 
     /// Returns the throughput of three replicas without a broker, in MB/s.
     fn bare_replication_rate(self, lab: &BenchContext<'_>) -> Result<f64, TestError> {
-        let paths = NODES.map(|id| lab.scenario.path(&format!("replica-{id}")));
+        let paths = NODES.map(|id| lab.scenario_context.path(&format!("replica-{id}")));
         let until = StopCondition::new(lab.options.time, lab.options.bytes_max() / 3);
         let counts =
             ceiling::replicas::replicate(&paths, &batch::batch(self.batch_bytes, 100), self.max_in_flight, &until)?;
@@ -121,7 +121,7 @@ impl Stream {
 
     /// Measures the rate at which the disk accepts three synced copies.
     fn measure_disk_rate(self, lab: &BenchContext<'_>) -> Result<RoundMetrics, TestError> {
-        let paths = NODES.map(|id| lab.scenario.path(&format!("copy-{id}")));
+        let paths = NODES.map(|id| lab.scenario_context.path(&format!("copy-{id}")));
         let block = vec![1; self.batch_bytes * self.max_in_flight];
         let (until, started) = (StopCondition::new(lab.options.time, lab.options.bytes_max() / 3), now());
         let mut counts = run_parallel(3, |at| {
@@ -140,7 +140,7 @@ impl Stream {
         Ok(RoundMetrics::default()
             .with(RATE, rate)
             .with(P50, round)
-            .with(FDATASYNC_P50, measure_fdatasync_us(&lab.scenario.path("fdatasync"))?))
+            .with(FDATASYNC_P50, measure_fdatasync_us(&lab.scenario_context.path("fdatasync"))?))
     }
 }
 
@@ -194,14 +194,14 @@ fn measure_catch_up(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Resu
     delete(on, &unreplicated)?;
     let (elapsed, mut meanwhile) = with_background_load(&address, &requests, || {
         let started = now();
-        on.restart(lab.scenario, 3)?;
+        on.restart(lab.scenario_context, 3)?;
         replicas::await_partitions(&address, &missed, 1, replicas::is_fully_replicated)?;
         Ok(now() - started)
     })?;
     delete(on, &missed)?;
     let (bytes, rate) = (lab.options.bytes_max(), CATCH_UP_RATE_FRACTION * megabytes / seconds);
     let ((), mut control) = with_background_load(&address, &requests, || {
-        ceiling::follower::simulate_catch_up(&lab.scenario.dir, bytes, rate)
+        ceiling::follower::simulate_catch_up(&lab.scenario_context.dir, bytes, rate)
     })?;
     delete(on, &other)?;
     let ([baseline_p99], [slow]) = (baseline[0].quantiles_us([0.99]), meanwhile[0].quantiles_us([0.99]));
@@ -246,7 +246,7 @@ fn measure_many_partitions(lab: &BenchContext<'_>, on: &Cluster, number: usize) 
     on.kill(3)?;
     replicas::await_partitions(&address, &topic, PARTITIONS, |partition| [1, 2].contains(&partition.leader))?;
     let led_again = now() - killed;
-    on.restart(lab.scenario, 3)?;
+    on.restart(lab.scenario_context, 3)?;
     replicas::await_partitions(&address, &topic, PARTITIONS, replicas::is_fully_replicated)?;
     delete(on, &topic).and_then(|()| delete(on, &other))?;
     let [slow, slowest] = meanwhile[0].quantiles_us([0.99, 1.0]);
@@ -259,9 +259,9 @@ fn measure_many_partitions(lab: &BenchContext<'_>, on: &Cluster, number: usize) 
 /// Creates the large topic and writes a record to each partition through its leader.
 fn create_large_topic(on: &Cluster, topic: &str) -> Result<(), TestError> {
     replicas::create_replicated(&on.address(1), topic, PARTITIONS, MIN_ISR_CONFIGS)?;
-    let created = replicas::await_partitions(&on.address(1), topic, PARTITIONS, |partition| partition.leader >= 0)?;
+    let metadata = replicas::await_partitions(&on.address(1), topic, PARTITIONS, |partition| partition.leader >= 0)?;
     NODES.into_iter().try_for_each(|id| {
-        let led = created.partitions.iter().filter(|partition| partition.leader == id);
+        let led = metadata.partitions.iter().filter(|partition| partition.leader == id);
         admin::probe_partitions(
             &on.address(id),
             topic,

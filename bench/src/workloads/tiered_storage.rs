@@ -63,7 +63,7 @@ fn tiered(plan: node::Plan, store: &Path) -> node::Plan {
         ("log.retention.check.interval.ms", "100"),
     ]
     .into_iter()
-    .fold(plan, |plan, (name, value)| plan.with(name, value))
+    .fold(plan, |plan, (name, value)| plan.with_config(name, value))
 }
 
 fn fill_cold_topic(address: &str, bytes: u64) -> Result<(), TestError> {
@@ -181,7 +181,7 @@ fn with_tailing_consumer(
 }
 
 fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
-    let store = lab.scenario.path("tiers-read");
+    let store = lab.scenario_context.path("tiers-read");
     let on = lab.start(THALWEG, &tiered(lab.plan(THALWEG)?, &store))?;
     let segment = SEGMENT_BYTES.to_string();
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1"), ("segment.bytes", &*segment)];
@@ -246,13 +246,13 @@ fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
 
 /// Runs two nodes, and adds and removes a replica on the second.
 fn replica(lab: &BenchContext<'_>) -> Result<Row, TestError> {
-    let store = lab.scenario.path("tiers-replica");
+    let store = lab.scenario_context.path("tiers-replica");
     let plans = [(); 2].map(|()| lab.plan(THALWEG).map(|plan| tiered(plan, &store)));
     let plans = node::Plan::static_cluster(plans.into_iter().collect::<Result<Vec<_>, _>>()?);
     for plan in &plans {
-        plan.format(lab.scenario, &[])?;
+        plan.format(lab.scenario_context, &[])?;
     }
-    let nodes = plans.iter().map(|plan| plan.launch(lab.scenario)).collect::<Result<Vec<_>, _>>()?;
+    let nodes = plans.iter().map(|plan| plan.launch(lab.scenario_context)).collect::<Result<Vec<_>, _>>()?;
     for (plan, node) in plans.iter().zip(&nodes) {
         plan.await_ready(node)?;
     }

@@ -73,10 +73,10 @@ fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     run_interleaved(lab.options, case, &contestants, |on, _| {
         let requests = [single_produce(TOPIC)];
         let ((), mut baseline) = with_background_load(&on.address, &requests, || pause(lab.options.time))?;
-        let (opened, mut busy) =
+        let (handshake_rate, mut busy) =
             with_background_load(&on.address, &requests, || generate_handshakes(on, lab.options.time))?;
         let ([baseline], [busy]) = (baseline[0].quantiles_us([0.99]), busy[0].quantiles_us([0.99]));
-        Ok(RoundMetrics::default().with(HANDSHAKE_RATE, opened).with(P99, baseline).with(P99_UNDER_LOAD, busy))
+        Ok(RoundMetrics::default().with(HANDSHAKE_RATE, handshake_rate).with(P99, baseline).with(P99_UNDER_LOAD, busy))
     })
 }
 

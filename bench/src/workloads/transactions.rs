@@ -4,7 +4,7 @@
 
 use super::{Entry, measure_load};
 use crate::admin;
-use crate::context::{BenchContext, BrokerUnderTest, KAFKA, THALWEG, warm_up};
+use crate::context::{BenchContext, BrokerUnderTest, KAFKA, THALWEG, warm_up_jvm};
 use crate::load::background_clients::{BackgroundRequest, with_background_load};
 use crate::load::produce;
 use crate::load::stats::{LoadStats, StopCondition};
@@ -51,10 +51,11 @@ fn nodes(
             continue;
         }
         let extra_configs = if name == KAFKA { kafka } else { &[] };
-        let plan = both.iter().chain(extra_configs).fold(lab.plan(name)?, |plan, (key, value)| plan.with(key, value));
+        let plan =
+            both.iter().chain(extra_configs).fold(lab.plan(name)?, |plan, (key, value)| plan.with_config(key, value));
         let node = lab.start(name, &plan)?;
         if name == KAFKA {
-            warm_up(&node)?;
+            warm_up_jvm(&node)?;
         }
         found.push(Rc::new(node));
     }
@@ -99,7 +100,7 @@ fn run_round(
     let mut commits = LoadStats::default();
     let mut done = measure_load(on, || {
         let committed = commit(&on.address, &plan)?;
-        commits = committed.commits;
+        commits = committed.commit_stats;
         Ok(committed.transactions)
     })?;
     let batch = batch::records(1, 100);

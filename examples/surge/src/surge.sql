@@ -4,7 +4,7 @@ CREATE STREAM rides (lat DOUBLE, lon DOUBLE)
 CREATE TABLE drivers (driver STRING PRIMARY KEY, lat DOUBLE, lon DOUBLE, free BOOLEAN)
   WITH (KAFKA_TOPIC = 'driver-locations', VALUE_FORMAT = 'JSON');
 
--- A cell is a piece of the city, about a kilometre wide.
+-- Assign each ride request to a grid cell about one kilometer wide.
 CREATE STREAM asked AS
   SELECT CAST(FLOOR(lat * 100) / 100 AS STRING) + ' ' + CAST(FLOOR(lon * 100) / 100 AS STRING) AS cell
   FROM rides;
@@ -19,7 +19,7 @@ CREATE TABLE supply AS
   FROM drivers WHERE free
   GROUP BY CAST(FLOOR(lat * 100) / 100 AS STRING) + ' ' + CAST(FLOOR(lon * 100) / 100 AS STRING);
 
--- Of the minutes of each cell the newest counts.
+-- LATEST selects the most recent one-minute window of each cell.
 CREATE TABLE prices WITH (KAFKA_TOPIC = 'prices') AS
   SELECT d.cell AS cell, requests AS `requests`, IFNULL(drivers, CAST(0 AS BIGINT)) AS `drivers`,
     ROUND(GREATEST(1.0, LEAST(5.0, CAST(requests AS DOUBLE) / GREATEST(IFNULL(drivers, CAST(1 AS BIGINT)), CAST(1 AS BIGINT)))), 1) AS `surge`

@@ -136,7 +136,7 @@ fn add_wire_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
 
 /// Decodes unpadded Base64.
 fn decode_base64(text: &str) -> Vec<u8> {
-    let (mut out, mut bits, mut held) = (Vec::new(), 0_u32, 0);
+    let (mut out, mut bits, mut bit_count) = (Vec::new(), 0_u32, 0);
     for digit in text.bytes() {
         let value = match digit {
             b'A'..=b'Z' => digit - b'A',
@@ -146,10 +146,10 @@ fn decode_base64(text: &str) -> Vec<u8> {
             _ => 63,
         };
         bits = bits << 6 | u32::from(value);
-        held += 6;
-        if held >= 8 {
-            held -= 8;
-            out.push((bits >> held) as u8);
+        bit_count += 6;
+        if bit_count >= 8 {
+            bit_count -= 8;
+            out.push((bits >> bit_count) as u8);
         }
     }
     out

@@ -14,7 +14,7 @@ pub(super) struct Field {
     pub(super) type_name: &'static str,
     pub(super) is_array: bool,
     pub(super) versions: Versions,
-    pub(super) nullable: Versions,
+    pub(super) nullable_versions: Versions,
     /// The tag, and the versions in which the field is tagged.
     pub(super) tag: Option<(u32, Versions)>,
     pub(super) is_never_compact: bool,
@@ -73,7 +73,7 @@ fn parse_fields(lines: &mut std::iter::Peekable<impl Iterator<Item = &'static st
             type_name: words[1].trim_start_matches("[]"),
             is_array: words[1].starts_with("[]"),
             versions: versions(words[2]),
-            nullable: flag("?").map_or(NO_VERSIONS, versions),
+            nullable_versions: flag("?").map_or(NO_VERSIONS, versions),
             tag: tag.map(|(tag, tagged)| (tag.parse().expect("the tag should be a number"), versions(tagged))),
             is_never_compact: flag("fxnone").is_some(),
             default: flag("="),

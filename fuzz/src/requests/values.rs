@@ -88,7 +88,7 @@ pub(super) struct FieldValueGenerator<'a> {
     /// On average, one value in this many is extreme. `None` during setup.
     pub(super) extreme_one_in: Option<u64>,
     pub(super) api: &'static str,
-    pub(super) learned: &'a mut LearnedValues,
+    pub(super) learned_values: &'a mut LearnedValues,
     pub(super) image: &'a MetadataImage,
     pub(super) quorum_epoch: i64,
     pub(super) now: Timestamp,
@@ -126,8 +126,8 @@ impl FieldValueGenerator<'_> {
         if self.extreme_one_in.is_some() {
             return self.pick(all);
         }
-        self.learned.setup_step += 1;
-        all[self.learned.setup_step % all.len()]
+        self.learned_values.setup_step += 1;
+        all[self.learned_values.setup_step % all.len()]
     }
 
     fn is_quorum_api(&self) -> bool {
@@ -214,19 +214,21 @@ impl FieldValueGenerator<'_> {
         let own_epoch = self.image.broker(types::NodeId(1)).map(|broker| broker.epoch().0);
         match name {
             "ProducerId" | "ProducerEpoch" if self.api == "InitProducerId" && !self.choices.uses_known_producer => -1,
-            "ProducerId" | "ProducerEpoch" | "SubscriptionId" | "SessionId" => or_small(self.learned.number(name)),
-            "MemberEpoch" if self.one_in(3) => self.pick(&[0, 0, 0, -1]),
-            "GenerationIdOrMemberEpoch" if self.learned.number("MemberEpoch").is_none() => -1,
-            "MemberEpoch" | "GenerationId" | "GenerationIdOrMemberEpoch" => {
-                or_small(self.learned.number("MemberEpoch"))
+            "ProducerId" | "ProducerEpoch" | "SubscriptionId" | "SessionId" => {
+                or_small(self.learned_values.number(name))
             }
-            "BrokerEpoch" if self.one_in(2) => or_small(self.learned.number(name)),
+            "MemberEpoch" if self.one_in(3) => self.pick(&[0, 0, 0, -1]),
+            "GenerationIdOrMemberEpoch" if self.learned_values.number("MemberEpoch").is_none() => -1,
+            "MemberEpoch" | "GenerationId" | "GenerationIdOrMemberEpoch" => {
+                or_small(self.learned_values.number("MemberEpoch"))
+            }
+            "BrokerEpoch" if self.one_in(2) => or_small(self.learned_values.number(name)),
             "BrokerEpoch" => or_small(own_epoch),
             "CurrentMetadataOffset" => self.image.provenance().offset.0,
             "LeaderEpoch" | "ReplicaEpoch" | "CurrentLeaderEpoch" if self.is_quorum_api() => self.quorum_epoch + small,
             "ReplicaId" if !self.is_quorum_api() && !self.one_in(4) => -1,
             _ if field.entity == "brokerId" || name.ends_with("erId") => self.pick(&[1, 1, 2]),
-            "ShareSessionEpoch" => self.learned.share_session_epoch,
+            "ShareSessionEpoch" => self.learned_values.share_session_epoch,
             "KeyType" => self.pick_or_cycle(&[0, 1, 2]),
             "FirstOffset" | "LastOffset" => small + i64::from(name == "LastOffset"),
             "Acks" => self.pick(&[-1, -1, 1, 0]),
@@ -309,12 +311,12 @@ impl FieldValueGenerator<'_> {
                     .to_owned();
             }
             ("MemberId", _)
-                if self.api == "JoinGroup" && (self.learned.bytes("MemberId").is_none() || self.one_in(10)) =>
+                if self.api == "JoinGroup" && (self.learned_values.bytes("MemberId").is_none() || self.one_in(10)) =>
             {
                 &[""]
             }
             ("MemberId", _) => {
-                let known = self.learned.bytes("MemberId").filter(|_| !self.one_in(8));
+                let known = self.learned_values.bytes("MemberId").filter(|_| !self.one_in(8));
                 return known.and_then(|id| String::from_utf8(id).ok()).unwrap_or("AAAAAAAAAAAAAAAAAAAAAg".to_owned());
             }
             ("ResourceName", _) if resource_type == resource::BROKER => &["", "1"],
@@ -336,7 +338,7 @@ impl FieldValueGenerator<'_> {
             ("ServerAssignor", _) => &["uniform", "range"],
             ("SubscribedTopicRegex" | "TransactionalIdPattern", _) => &[".*", "a|b"],
             ("Mechanism", _) => &["PLAIN"],
-            ("Path", _) => &[super::DIR, super::SECOND_DIR],
+            ("Path", _) => &[super::DIR, super::SECOND_LOG_DIR],
             _ if field.entity == "groupId" && self.one_in(8) => &["h"],
             _ => &["g"],
         };
@@ -366,7 +368,7 @@ impl FieldValueGenerator<'_> {
     pub(super) fn bytes(&mut self, field: &Field) -> Vec<u8> {
         match field.name {
             _ if self.is_extreme() => vec![self.pick(&[0, 0x7f, 0xff]); self.pick(&[0, 1, 9, 70_000, 1_100_000])],
-            "Hmac" => self.learned.bytes("Hmac").unwrap_or_default(),
+            "Hmac" => self.learned_values.bytes("Hmac").unwrap_or_default(),
             "ClientHostAddress" => vec![127, 0, 0, 1],
             // A subscription to topic `a`, and an assignment of its partition 0, in the consumer protocol.
             "Metadata" => b"\0\0\0\0\0\x01\0\x01a\xff\xff\xff\xff".to_vec(),
@@ -378,10 +380,10 @@ impl FieldValueGenerator<'_> {
 
     pub(super) fn records(&mut self) -> Vec<u8> {
         let (count, mut options) = (self.pick(&[1, 1, 4]), BatchOptions::default());
-        let producer = self.learned.number("ProducerId").zip(self.learned.number("ProducerEpoch"));
+        let producer = self.learned_values.number("ProducerId").zip(self.learned_values.number("ProducerEpoch"));
         if let Some((id, epoch)) = producer.filter(|_| self.choices.is_transactional || self.one_in(2)) {
             let key = (id, epoch, self.choices.topic.clone(), self.choices.partition);
-            let next = self.learned.sequences.entry(key).or_default();
+            let next = self.learned_values.sequences.entry(key).or_default();
             options.base_sequence = std::mem::replace(next, *next + count);
             (options.producer_id, options.producer_epoch) = (ProducerId(id), ProducerEpoch(epoch as i16));
             options.transactional = self.choices.is_transactional && self.one_in(2);

@@ -71,7 +71,7 @@ impl Format {
     }
 
     fn write_field(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut FieldValueGenerator<'_>) {
-        let is_nullable = field.nullable.contains(&self.version);
+        let is_nullable = field.nullable_versions.contains(&self.version);
         let is_null = is_nullable && values.is_null(field);
         if field.is_array {
             let count = (!is_null).then(|| values.count(field));
@@ -123,7 +123,7 @@ impl Format {
         let present =
             |field: &&Field| field.versions.contains(&self.version) && field.tag_for_version(self.version).is_none();
         for field in fields.iter().filter(present) {
-            let is_optional = field.nullable.contains(&self.version) && !field.fields.is_empty();
+            let is_optional = field.nullable_versions.contains(&self.version) && !field.fields.is_empty();
             let count = match (field.is_array, is_optional) {
                 (true, _) => self.read_length(take, 4),
                 (false, true) => usize::from(take.read_u8() == 1),

@@ -24,7 +24,7 @@ const COUNT: usize = 57;
 pub struct Batch(pub Vec<u8>);
 
 /// Splits `bytes` into the complete, valid batches at its start and the remainder.
-pub fn split(bytes: &[u8]) -> (Vec<Batch>, &[u8]) {
+pub fn split_batches(bytes: &[u8]) -> (Vec<Batch>, &[u8]) {
     let (mut batches, mut rest) = (Vec::new(), bytes);
     while let Some(len) = valid_batch_len(rest) {
         let (batch, after) = rest.split_at(len);
@@ -186,7 +186,7 @@ pub(crate) fn example_batch(base_offset: i64, value: &[u8]) -> Batch {
 
 #[cfg(test)]
 mod tests {
-    use super::{Batch, crc32c, example_batch, split};
+    use super::{Batch, crc32c, example_batch, split_batches};
     use crate::batch_builder::{HandcraftedBatch, length_prefixed};
 
     #[test]
@@ -217,15 +217,15 @@ mod tests {
     fn split_returns_valid_batches_and_remainder() {
         let (one, two) = (example_batch(5, b"one"), example_batch(6, b"two"));
         let bytes = [&one.0[..], &two.0, b"rest"].concat();
-        let (found, rest) = split(&bytes);
+        let (found, rest) = split_batches(&bytes);
         assert_eq!((found.as_slice(), rest), (&[one.clone(), two][..], &b"rest"[..]));
         assert_eq!((found[0].base_offset(), found[0].offsets(), found[0].codec()), (5, 1, 0));
         assert_eq!(found[0].clone().with_base_offset(9).base_offset(), 9);
         assert_eq!(
-            split(&one.clone().with_base_offset(9).0).0.len(),
+            split_batches(&one.clone().with_base_offset(9).0).0.len(),
             1,
             "a base offset is not covered by the checksum"
         );
-        assert!(split(&one.with_wrong_crc().0).0.is_empty());
+        assert!(split_batches(&one.with_wrong_crc().0).0.is_empty());
     }
 }

@@ -24,7 +24,7 @@ pub(crate) enum Client {
 }
 
 /// Returns all available clients, and records the others as skipped.
-pub(crate) fn all(context: &ScenarioContext<'_>) -> Result<Vec<(&'static str, Client)>, TestError> {
+pub(crate) fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<(&'static str, Client)>, TestError> {
     let mut clients = Vec::new();
     clients.extend(context.peer("kcat", external_tools::kcat())?.map(|path| ("kcat", Client::Kcat(path))));
     clients.extend(

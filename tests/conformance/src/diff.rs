@@ -95,11 +95,12 @@ pub(crate) fn check_page(rows: &[Row], ours: &Outcomes) -> Result<(), TestError>
 
 fn is_up_to_date(page: &str, rows: &[Row], ours: &Outcomes) -> bool {
     let as_recorded = |(row, family, outcome): &(String, &'static str, RowOutcome)| {
-        let outcome = match (outcome, rows.iter().find(|entry| entry.name == *row).and_then(|row| row.limit(family))) {
-            (RowOutcome::UnsupportedByClient(reason), _) => RowOutcome::UnsupportedByClient(reason.clone()),
-            (_, Some(reason)) => RowOutcome::UnsupportedByClient(reason.to_owned()),
-            _ => RowOutcome::Matched,
-        };
+        let outcome =
+            match (outcome, rows.iter().find(|known_row| known_row.name == *row).and_then(|row| row.limit(family))) {
+                (RowOutcome::UnsupportedByClient(reason), _) => RowOutcome::UnsupportedByClient(reason.clone()),
+                (_, Some(reason)) => RowOutcome::UnsupportedByClient(reason.to_owned()),
+                _ => RowOutcome::Matched,
+            };
         (row.clone(), *family, outcome)
     };
     let kafka: Outcomes = ours.iter().map(as_recorded).collect();
@@ -123,7 +124,7 @@ fn differences(outcomes: &Outcomes) -> impl Iterator<Item = (&str, &str, &str)> 
 
 /// Renders the clients section, with one column per client family. Also returns whether it shows no differences.
 fn clients(rows: &[Row], kafka: &Outcomes, ours: &Outcomes) -> (String, bool) {
-    let entry = |outcomes: &'_ Outcomes| -> BTreeMap<(String, &'static str), &'static str> {
+    let to_map = |outcomes: &'_ Outcomes| -> BTreeMap<(String, &'static str), &'static str> {
         let symbol = |outcome: &RowOutcome| match outcome {
             RowOutcome::Matched => "=",
             RowOutcome::UnsupportedByClient(_) => "client",
@@ -132,7 +133,7 @@ fn clients(rows: &[Row], kafka: &Outcomes, ours: &Outcomes) -> (String, bool) {
         };
         outcomes.iter().map(|(row, family, outcome)| ((row.clone(), *family), symbol(outcome))).collect()
     };
-    let (kafka, ours) = (entry(kafka), entry(ours));
+    let (kafka, ours) = (to_map(kafka), to_map(ours));
     let mut is_same = true;
     let mut out = "## Clients\n\n\
         Real clients run the test cases in `tests/conformance/table`. `=` both brokers responded as recorded; `≠` one of them did not; `-` Thalweg does not support\n\
@@ -163,7 +164,7 @@ fn clients(rows: &[Row], kafka: &Outcomes, ours: &Outcomes) -> (String, bool) {
         out.push('\n');
     }
     let shared = |outcomes: &BTreeMap<(String, &str), &str>, symbol: &str| {
-        outcomes.iter().filter(|((row, _), entry)| row.contains(" written by ") && **entry == symbol).count()
+        outcomes.iter().filter(|((row, _), to_map)| row.contains(" written by ") && **to_map == symbol).count()
     };
     is_same &= shared(&kafka, "≠") + shared(&ours, "≠") == 0;
     out.push_str(&format!(

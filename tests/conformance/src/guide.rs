@@ -1,6 +1,7 @@
-//! Extracts the guide's fenced code blocks, so that tests run exactly what a reader would copy.
+//! Extracts the guide's fenced code blocks, so that tests run exactly what a reader would copy, and compares the output that
+//! the guide shows with the real one.
 
-use crate::error::{ErrorContext, TestError};
+use crate::error::{ErrorContext, TestError, ensure};
 use crate::harness::workspace_root;
 
 /// A fenced block.
@@ -37,9 +38,62 @@ fn parse(page: &str, text: &str) -> Vec<Block> {
     blocks
 }
 
+/// How [`check_output`] compares numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Numbers {
+    /// Numbers must be equal.
+    Exact,
+    /// Any number matches any other, for times, sizes and ports.
+    Any,
+}
+
+/// Checks that every line of `shown` occurs in `actual`, in order. The amount of whitespace does not matter, and `...`
+/// matches any text.
+pub fn check_output(shown: &str, actual: &str, numbers: Numbers) -> Result<(), TestError> {
+    let mut actual_lines = actual.lines().map(|line| normalize(line, numbers));
+    for line in shown.lines().filter(|line| !matches!(line.trim(), "" | "...")) {
+        let pattern = normalize(line, numbers);
+        let is_found = actual_lines.any(|actual| matches_pattern(&pattern, &actual));
+        ensure(is_found, || format!("the guide shows `{line}`, but the output is:\n{actual}"))?;
+    }
+    Ok(())
+}
+
+/// Collapses whitespace and, for [`Numbers::Any`], replaces each number, such as `1,024.5`, with `0`.
+fn normalize(line: &str, numbers: Numbers) -> String {
+    let mut out = String::new();
+    for character in line.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
+        if numbers == Numbers::Exact || !character.is_ascii_digit() {
+            out.push(character);
+        } else if out.ends_with("0.") || out.ends_with("0,") {
+            out.pop();
+        } else if !out.ends_with('0') {
+            out.push('0');
+        }
+    }
+    out
+}
+
+fn matches_pattern(pattern: &str, line: &str) -> bool {
+    let Some((prefix, rest)) = pattern.split_once("...") else { return pattern == line };
+    let Some(line) = line.strip_prefix(prefix) else { return false };
+    (0..=line.len()).filter_map(|start| line.get(start..)).any(|suffix| matches_pattern(rest, suffix))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::parse;
+    use super::{Numbers, check_output, parse};
+
+    #[test]
+    fn shown_output_must_occur_in_order() {
+        let check = |shown, numbers| check_output(shown, "id  Xq7\nskipped\ntook 1,204.5 ms\n", numbers).is_ok();
+        assert!(check("id ...\n...\ntook 1,204.5 ms", Numbers::Exact));
+        assert!(check("took 3 ms", Numbers::Any));
+        assert!(!check("took 3 ms", Numbers::Exact));
+        assert!(!check("took 3 s", Numbers::Any));
+        assert!(!check("took ...\nid ...", Numbers::Any));
+        assert!(!check("id", Numbers::Any));
+    }
 
     #[test]
     fn blocks_are_parsed_with_kind_and_location() {

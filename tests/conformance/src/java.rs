@@ -34,7 +34,7 @@ pub struct ToolOutput {
 /// The running JVM.
 pub struct Java {
     child: Child,
-    commands: ChildStdin,
+    command_stdin: ChildStdin,
     responses: Receiver<std::io::Result<ToolOutput>>,
     /// The sequence number of the last command.
     last_command_id: u64,
@@ -87,7 +87,7 @@ impl Java {
         let mut command = java(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat());
         command.arg("Peer").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = command.spawn().context("starting java")?;
-        let (Some(commands), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
+        let (Some(command_stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return fail("java was started without pipes");
         };
         let (send, responses) = sync_channel(1);
@@ -103,7 +103,7 @@ impl Java {
                 }
             })
             .context("starting a thread")?;
-        Ok(Java { child, commands, responses, last_command_id: 0, log: log.to_owned() })
+        Ok(Java { child, command_stdin, responses, last_command_id: 0, log: log.to_owned() })
     }
 
     /// Runs a command and returns its response, regardless of exit code. Kills the JVM and fails if no matching
@@ -112,7 +112,8 @@ impl Java {
         let line = words.iter().map(|word| encode(word)).collect::<Vec<_>>().join("\t");
         let describe = || format!("java `{}`", words.join(" "));
         self.last_command_id += 1;
-        let sent = writeln!(self.commands, "{}\t{line}", self.last_command_id).and_then(|()| self.commands.flush());
+        let sent =
+            writeln!(self.command_stdin, "{}\t{line}", self.last_command_id).and_then(|()| self.command_stdin.flush());
         let reason = match sent.map(|()| self.responses.recv_timeout(deadline)) {
             Ok(Ok(Ok(response))) if response.command_id == self.last_command_id => return Ok(response),
             Ok(Ok(Ok(response))) => {
@@ -221,19 +222,19 @@ fn read_response(from: &mut impl BufRead) -> std::io::Result<Option<ToolOutput>>
     let words: Vec<&str> = line.trim_end_matches('\n').split(' ').collect();
     let bytes = |word: &str| word.parse::<usize>().ok().filter(|&bytes| bytes <= MAX_RESPONSE_BYTES);
     let header = match words[..] {
-        ["answer", command_id, code, out, err] => {
-            command_id.parse().ok().zip(code.parse().ok()).zip(bytes(out).zip(bytes(err)))
+        ["answer", command_id, code, out, stderr_len] => {
+            command_id.parse().ok().zip(code.parse().ok()).zip(bytes(out).zip(bytes(stderr_len)))
         }
         _ => None,
     };
-    let Some(((command_id, code), (out, err))) = header else {
+    let Some(((command_id, code), (out, stderr_len))) = header else {
         return Err(std::io::Error::other(format!("expected a response header, got: {line}")));
     };
     let mut text = |len: usize| {
         let mut bytes = vec![0; len];
         from.read_exact(&mut bytes).map(|()| String::from_utf8_lossy(&bytes).into_owned())
     };
-    Ok(Some(ToolOutput { command_id, code, stdout: text(out)?, stderr: text(err)? }))
+    Ok(Some(ToolOutput { command_id, code, stdout: text(out)?, stderr: text(stderr_len)? }))
 }
 
 /// URL-encodes a word, so that it can contain tabs and line breaks.

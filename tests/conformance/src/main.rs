@@ -23,7 +23,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     if words.iter().any(|word| word == "--list") {
-        scenarios::ALL.iter().for_each(|(name, _)| println!("{name}"));
+        scenarios::ALL_SCENARIOS.iter().for_each(|(name, _)| println!("{name}"));
         return ExitCode::SUCCESS;
     }
     let done = match &words[..] {
@@ -44,5 +44,7 @@ fn main() -> ExitCode {
 }
 
 fn run(words: &[String], share: Option<&Share>) -> Result<bool, TestError> {
-    runner::run(&runner::select_scenarios(scenarios::ALL, words), share, |scenario, context| scenario(context))
+    runner::run(&runner::select_scenarios(scenarios::ALL_SCENARIOS, words), share, |scenario, context| {
+        scenario(context)
+    })
 }

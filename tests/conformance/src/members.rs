@@ -252,7 +252,7 @@ pub(crate) fn partitions_read(lines: &[String]) -> usize {
 pub(crate) fn has_committed_to_end(lines: &[String], ends: &PartitionEndOffsets) -> bool {
     let reaches = |partition: u32, end: u64| {
         lines.iter().any(|line| match Event::parse(line) {
-            Some(Event::Committed(found, offset)) => found == partition && offset >= end,
+            Some(Event::Committed(committed_partition, offset)) => committed_partition == partition && offset >= end,
             _ => false,
         })
     };
@@ -323,9 +323,9 @@ pub(crate) fn check_group(
     }
     let mut result = GroupCheckResult { committed: PartitionEndOffsets::new(), reread_count: 0 };
     for (partition, end) in ends {
-        let found = sessions.remove(partition).unwrap_or_default();
+        let periods = sessions.remove(partition).unwrap_or_default();
         let where_ = format!("group {group}, partition {partition}");
-        let (again, committed) = check_partition(found, *end, commits_its_own).context(where_)?;
+        let (again, committed) = check_partition(periods, *end, commits_its_own).context(where_)?;
         result.reread_count += again;
         result.committed.insert(*partition, committed);
     }

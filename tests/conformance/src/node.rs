@@ -48,8 +48,8 @@ pub struct Plan {
     advertised_port: Option<u16>,
     /// The path of `server.properties`. Kafka always uses it; Thalweg does after [`Plan::use_config_file`].
     pub config: PathBuf,
-    use_config_file: bool,
-    use_benchmark_flags: bool,
+    uses_config_file: bool,
+    uses_benchmark_flags: bool,
     settings: Vec<(String, String)>,
     /// Additional command-line arguments.
     extra_args: Vec<String>,
@@ -85,8 +85,8 @@ impl Plan {
             controller_port,
             advertised_port: None,
             config: dir.join(format!("server{number}.properties")),
-            use_config_file: kind == BrokerKind::Kafka,
-            use_benchmark_flags: false,
+            uses_config_file: kind == BrokerKind::Kafka,
+            uses_benchmark_flags: false,
             settings: settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             extra_args: Vec::new(),
             log: dir.join(format!("node{number}.log")),
@@ -126,7 +126,7 @@ impl Plan {
     fn members(plans: Vec<Plan>, quorum: &str) -> Vec<Plan> {
         let member = |(id, plan): (usize, Plan)| Plan {
             member: Some((id, quorum.to_owned())),
-            ..plan.use_benchmark_flags().use_config_file()
+            ..plan.with_benchmark_flags().with_config_file()
         };
         (1..).zip(plans).map(member).collect()
     }
@@ -135,7 +135,7 @@ impl Plan {
     #[must_use]
     pub fn on_machine(mut self, host: &str, through: &[String]) -> Plan {
         host.clone_into(&mut self.host);
-        self.with_wrapper(through).with("thalweg.insecure.listeners", "true")
+        self.with_wrapper(through).with_config("thalweg.insecure.listeners", "true")
     }
 
     /// Starts the broker through a wrapper command. The wrapper must become the node's process.
@@ -151,7 +151,7 @@ impl Plan {
     }
 
     /// Adds a broker config.
-    pub fn with(mut self, key: &str, value: &str) -> Plan {
+    pub fn with_config(mut self, key: &str, value: &str) -> Plan {
         self.settings.push((key.to_owned(), value.to_owned()));
         self
     }
@@ -172,24 +172,24 @@ impl Plan {
     /// Uses two log directories, which requires a configuration file.
     pub fn with_two_log_dirs(mut self) -> Plan {
         self.second_log_dir = Some(self.data.with_extension("second"));
-        self.use_config_file()
+        self.with_config_file()
     }
 
     /// Starts the broker from a `server.properties` file, like Kafka.
-    pub fn use_config_file(mut self) -> Plan {
-        self.use_config_file = true;
+    pub fn with_config_file(mut self) -> Plan {
+        self.uses_config_file = true;
         self
     }
 
     /// Advertises a different port to clients. A proxy must listen on it.
     pub fn behind_proxy(mut self, port: u16) -> Plan {
         self.advertised_port = Some(port);
-        self.use_config_file()
+        self.with_config_file()
     }
 
     /// Uses the settings of Kafka's own start scripts, which suit measurements rather than fast startup.
-    pub fn use_benchmark_flags(mut self) -> Plan {
-        self.use_benchmark_flags = true;
+    pub fn with_benchmark_flags(mut self) -> Plan {
+        self.uses_benchmark_flags = true;
         self.settings.retain(|(key, _)| key != DISABLE_LAG_HISTORY.0);
         self.with_default_retention()
     }
@@ -197,7 +197,7 @@ impl Plan {
     /// Starts Kafka with the JVM flags for fast startup instead of those for measurements.
     #[must_use]
     pub fn with_fast_startup(mut self) -> Plan {
-        self.use_benchmark_flags = false;
+        self.uses_benchmark_flags = false;
         self
     }
 
@@ -214,8 +214,8 @@ impl Plan {
             controller_port: self.controller_port,
             advertised_port: self.advertised_port,
             config: self.config.clone(),
-            use_config_file: true,
-            use_benchmark_flags: self.use_benchmark_flags,
+            uses_config_file: true,
+            uses_benchmark_flags: self.uses_benchmark_flags,
             settings: self.settings.clone(),
             extra_args: self.extra_args.clone(),
             log: self.log.with_extension(format!("{kind:?}.log")),
@@ -284,17 +284,18 @@ impl Plan {
                     self.format(context, &[])?;
                 }
                 let quick = [FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat();
-                let mut command = java(&jars_dir()?, None, if self.use_benchmark_flags { KAFKA_FLAGS } else { &quick });
+                let mut command =
+                    java(&jars_dir()?, None, if self.uses_benchmark_flags { KAFKA_FLAGS } else { &quick });
                 command.arg("kafka.Kafka").arg(&self.config);
                 command
             }
             BrokerKind::Thalweg => self.thalweg()?,
         };
-        ChildProcess::start(&mut self.wrapper(command), &self.log)
+        ChildProcess::start(&mut self.wrap_command(command), &self.log)
     }
 
     /// Wraps a command in the plan's command prefix.
-    fn wrapper(&self, command: Command) -> Command {
+    fn wrap_command(&self, command: Command) -> Command {
         let Some((first, rest)) = self.wrapper.split_first() else { return command };
         let mut outer = Command::new(first);
         outer.args(rest).arg(command.get_program()).args(command.get_args());
@@ -334,7 +335,7 @@ impl Plan {
     fn thalweg(&self) -> Result<Command, TestError> {
         let mut command = Command::new(self.binary()?);
         command.arg("server");
-        if self.use_config_file {
+        if self.uses_config_file {
             self.write_config()?;
             command.arg("--config").arg(&self.config);
         } else {

@@ -227,8 +227,8 @@ impl ChildProcess {
             let left = until.saturating_duration_since(now());
             if output.is_closed() || left.is_zero() {
                 let reason = if output.is_closed() { "ended" } else { "timed out waiting for the expected output" };
-                let result = output.lines.join("\n");
-                return fail(format!("{}: {reason}; output: {}", self.name, tail(&result)));
+                let output_text = output.lines.join("\n");
+                return fail(format!("{}: {reason}; output: {}", self.name, tail(&output_text)));
             }
             output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -292,8 +292,12 @@ impl ChildProcess {
         while !output.is_closed() {
             let left = until.saturating_duration_since(now());
             if left.is_zero() {
-                let result = output.lines.join("\n");
-                return fail(format!("{}: still running after {deadline:?}; output: {}", self.name, tail(&result)));
+                let output_text = output.lines.join("\n");
+                return fail(format!(
+                    "{}: still running after {deadline:?}; output: {}",
+                    self.name,
+                    tail(&output_text)
+                ));
             }
             output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
         }

@@ -5,7 +5,7 @@
 //! which API each response belongs to, and locates record batches by their CRCs. It needs no protocol codec, and
 //! forwards anything it does not recognize unchanged.
 
-use crate::batches::{Batch, split};
+use crate::batches::{Batch, split_batches};
 use crate::error::{ErrorContext, TestError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -59,7 +59,7 @@ pub struct Proxy {
     /// The address that clients connect to.
     pub address: String,
     stopping: Arc<AtomicBool>,
-    global: Arc<ProxyGlobalState>,
+    global_state: Arc<ProxyGlobalState>,
 }
 
 /// State that the two directions of a connection share.
@@ -67,7 +67,7 @@ struct ConnectionState {
     fault: ProxyFault,
     /// The in-flight requests, by correlation ID.
     in_flight: Mutex<BTreeMap<i32, ProxiedRequest>>,
-    global: Arc<ProxyGlobalState>,
+    global_state: Arc<ProxyGlobalState>,
 }
 
 /// An in-flight request.
@@ -98,7 +98,7 @@ struct ProxyGlobalState {
     /// The generation from the latest successful JoinGroup response.
     generation: AtomicI32,
     /// The first batches that were fetched.
-    first_fetched: Mutex<Option<Vec<Batch>>>,
+    first_fetched_batches: Mutex<Option<Vec<Batch>>>,
     /// The response to the first commit, by group and request version.
     first_commit_responses: Mutex<BTreeMap<GroupVersionKey, Vec<u8>>>,
     /// The CRCs of the batches whose responses were dropped.
@@ -115,13 +115,13 @@ impl Proxy {
         let stopping = Arc::new(AtomicBool::new(false));
         let (ends, broker) = (Arc::clone(&stopping), broker.to_owned());
         let of_all = Arc::new(ProxyGlobalState::default());
-        let proxy = Proxy { address, stopping, global: Arc::clone(&of_all) };
+        let proxy = Proxy { address, stopping, global_state: Arc::clone(&of_all) };
         thread("proxy", move || {
             for client in listener.incoming().map_while(Result::ok) {
                 if ends.load(Ordering::Relaxed) {
                     return;
                 }
-                let shared = ConnectionState { fault, in_flight: Mutex::default(), global: Arc::clone(&of_all) };
+                let shared = ConnectionState { fault, in_flight: Mutex::default(), global_state: Arc::clone(&of_all) };
                 // If the broker is down, the client sees a closed connection, as it would without a proxy.
                 drop(connect(client, &broker, shared));
             }
@@ -131,7 +131,7 @@ impl Proxy {
 
     /// Returns the number of Fetch requests that clients have sent so far.
     pub fn fetch_count(&self) -> u64 {
-        self.global.fetch_count.load(Ordering::Relaxed)
+        self.global_state.fetch_count.load(Ordering::Relaxed)
     }
 }
 
@@ -197,7 +197,7 @@ impl ConnectionState {
     /// ID (4), client ID, body.
     fn request(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
         let (key, version, id) = (read_i16(&frame, 0), read_i16(&frame, 2), int(&frame, 4));
-        self.global.fetch_count.fetch_add(u64::from(key == FETCH), Ordering::Relaxed);
+        self.global_state.fetch_count.fetch_add(u64::from(key == FETCH), Ordering::Relaxed);
         let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         let mut track = |id, action| drop(in_flight.insert(id, ProxiedRequest { key, version, action }));
         let frames = match (self.fault, key) {
@@ -219,7 +219,7 @@ impl ConnectionState {
             }
             (ProxyFault::LostCommit, OFFSET_COMMIT) => {
                 let group = group(&frame, version);
-                let commits = self.global.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
+                let commits = self.global_state.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
                 let first = commits.get(&(group.clone(), version)).cloned();
                 let is_lost = first.is_some();
                 track(id, first.map_or(ResponseAction::Save(group), ResponseAction::Replace));
@@ -239,7 +239,7 @@ impl ConnectionState {
 
     /// Returns whether the request contains a batch that has not been seen before.
     fn is_new(&self, frame: &[u8], version: i16) -> bool {
-        let mut lost = self.global.dropped_crcs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.global_state.dropped_crcs.lock().unwrap_or_else(PoisonError::into_inner);
         let mut is_new = false;
         map_batches(frame, version >= 9, |batches| {
             batches.iter().for_each(|batch| is_new |= lost.insert(batch.checksum()));
@@ -252,7 +252,7 @@ impl ConnectionState {
         let group = 8 + 2 + usize::try_from(read_i16(&frame, 8)).unwrap_or(0);
         let at = group + 2 + usize::try_from(read_i16(&frame, group)).unwrap_or(0);
         if let Some(generation) = frame.get_mut(at..at + 4) {
-            generation.copy_from_slice(&self.global.generation.load(Ordering::Relaxed).to_be_bytes());
+            generation.copy_from_slice(&self.global_state.generation.load(Ordering::Relaxed).to_be_bytes());
         }
         frame
     }
@@ -268,7 +268,8 @@ impl ConnectionState {
             ResponseAction::Disconnect => None,
             ResponseAction::Replace(first) => Some(vec![[&frame[..4], &first[4..]].concat()]),
             ResponseAction::Save(group) => {
-                let mut commits = self.global.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut commits =
+                    self.global_state.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
                 commits.insert((group, version), frame.clone());
                 Some(vec![frame])
             }
@@ -286,7 +287,7 @@ impl ConnectionState {
                 // The layout is throttle time (from version 2), error code, generation.
                 let at = if version >= 2 { 8 } else { 4 };
                 if read_i16(&frame, at) == 0 {
-                    self.global.generation.store(int(&frame, at + 2), Ordering::Relaxed);
+                    self.global_state.generation.store(int(&frame, at + 2), Ordering::Relaxed);
                 }
                 frame
             }
@@ -296,7 +297,7 @@ impl ConnectionState {
 
     /// Returns the first fetched batches, moved to the offsets of `batches`.
     fn replay_first_fetch(&self, batches: Vec<Batch>) -> Vec<Batch> {
-        let mut first = self.global.first_fetched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first = self.global_state.first_fetched_batches.lock().unwrap_or_else(PoisonError::into_inner);
         let base_offset = batches.first().map_or(0, Batch::base_offset);
         let foreign = first.get_or_insert(batches);
         let moved = foreign.first().map_or(0, Batch::base_offset) - base_offset;
@@ -357,7 +358,7 @@ fn map_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>) 
             at += 1;
             continue;
         };
-        let batches = change(split(&frame[at..at + len]).0);
+        let batches = change(split_batches(&frame[at..at + len]).0);
         let bytes: Vec<u8> = batches.into_iter().flat_map(|batch| batch.0).collect();
         out.extend_from_slice(&frame[copied..at - prefix]);
         let len_after = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
@@ -382,7 +383,7 @@ fn find_batches_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, us
     }
     let is_complete = |len: usize| {
         let run = frame.get(at..at + len)?;
-        let (batches, rest) = split(run);
+        let (batches, rest) = split_batches(run);
         (!batches.is_empty() && rest.is_empty()).then_some(len)
     };
     if !flexible {
@@ -416,7 +417,7 @@ fn uvarint(mut number: u32) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::{ProxyFault, corrupt_batches, group, map_batches, uvarint, varint};
-    use crate::batches::{Batch, example_batch, split};
+    use crate::batches::{Batch, example_batch, split_batches};
 
     /// Builds a frame with `batches` between other fields. The field before the length looks like the start of a
     /// varint.
@@ -471,9 +472,9 @@ mod tests {
             let later: Vec<Batch> =
                 three_batches().into_iter().zip(8..).map(|(batch, at)| batch.with_base_offset(at)).collect();
             assert_eq!(changed(ProxyFault::OffsetsOffByOne), frame(flexible, &later));
-            let wrong = changed(ProxyFault::WrongCrc);
-            assert_eq!(wrong.len(), frame(flexible, &three_batches()).len());
-            assert!((0..wrong.len()).all(|at| split(&wrong[at..]).0.is_empty()));
+            let corrupted = changed(ProxyFault::WrongCrc);
+            assert_eq!(corrupted.len(), frame(flexible, &three_batches()).len());
+            assert!((0..corrupted.len()).all(|at| split_batches(&corrupted[at..]).0.is_empty()));
         }
     }
 }

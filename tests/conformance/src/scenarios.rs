@@ -53,7 +53,7 @@ use conformance::harness::ScenarioContext;
 pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), TestError>;
 
 /// All scenarios by name, in execution order.
-pub(crate) const ALL: &[(&str, Scenario)] = &[
+pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("rig_responses_exclude_client_logs", harness::responses_exclude_client_logs),
     ("rig_detects_and_stops_leaks", harness::leaks_are_detected),
     ("rig_times_out_a_hung_scenario", harness::hung_scenario_times_out),
@@ -152,8 +152,8 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ),
     ("mistake_a_duplicate_controller_id_is_reported", misconfiguration::duplicate_controller_id),
     ("mistake_a_voter_does_not_start_without_the_controller_role", misconfiguration::voter_without_controller_role),
-    ("mistake_commands_reject_the_wrong_nodes", misconfiguration::wrong_nodes),
-    ("mistake_offline_nodes_are_reported", misconfiguration::absent_nodes),
+    ("mistake_commands_reject_the_wrong_nodes", misconfiguration::commands_reject_wrong_nodes),
+    ("mistake_offline_nodes_are_reported", misconfiguration::commands_report_offline_nodes),
     ("a_kafka_cluster_is_taken_over_and_given_back_under_load", rolling_migration::migrate_and_roll_back_under_load),
     ("consumers_read_from_the_replica_in_their_rack", cluster::fetches_from_same_rack_replica),
     ("a_signal_stops_the_demo_and_removes_its_directory", commands::demo_exits_on_ctrl_c),
@@ -177,10 +177,10 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("services_authorize_the_callers_host", permissions::host_acls_apply),
     ("services_authorize_aliases_and_references_of_schemas", permissions::schema_acls_apply),
     ("services_authorize_queries_as_their_author", permissions::query_acls_apply),
-    ("services_apply_or_reject_the_topic_options_of_sql", permissions::topic_options_apply),
+    ("services_apply_or_reject_the_topic_options_of_sql", permissions::sql_topic_options_apply),
     ("http_services_serve_openapi_and_server_sent_events", http::sse_and_openapi),
-    ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::with_flaky_s3),
-    ("tiered_records_are_read_from_azure", tiered_storage::with_azure),
+    ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::works_with_flaky_s3),
+    ("tiered_records_are_read_from_azure", tiered_storage::works_with_azure),
     ("http_operations_outlive_their_requests", http::operations_outlive_requests),
     ("the_security_page_works_when_copied", guide::security_examples_run_verbatim),
     ("the_demos_records_survive_the_next_retention_check", operator::demo_records_survive_retention),

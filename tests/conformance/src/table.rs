@@ -346,7 +346,7 @@ fn codecs(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<&'sta
 fn batches(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<Batch>, TestError> {
     let path = data.join(format!("{topic}-{partition}")).join("00000000000000000000.log");
     let bytes = std::fs::read(&path).map_err(|error| TestError::Failed(format!("{}: {error}", path.display())))?;
-    Ok(conformance::batches::split(&bytes).0)
+    Ok(conformance::batches::split_batches(&bytes).0)
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub struct TablePeer {
     /// The bootstrap address.
     pub address: String,
     child: Child,
-    commands: ChildStdin,
+    command_stdin: ChildStdin,
     lines: Receiver<String>,
     log: std::path::PathBuf,
 }
@@ -47,7 +47,7 @@ impl TablePeer {
         let log = dir.join(format!("{family}.log"));
         let stderr = File::options().create(true).append(true).open(&log).context(log.display())?;
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().context(family)?;
-        let (Some(commands), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
+        let (Some(command_stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return fail(format!("{family} was started without pipes"));
         };
         let (send, lines) = sync_channel(MAX_BUFFERED_LINES);
@@ -61,13 +61,13 @@ impl TablePeer {
                 }
             })
             .context("starting a thread")?;
-        Ok(TablePeer { family, address: address.to_owned(), child, commands, lines, log })
+        Ok(TablePeer { family, address: address.to_owned(), child, command_stdin, lines, log })
     }
 
     /// Sends a command and returns its response lines.
     pub fn run_command(&mut self, command: &str) -> Result<Vec<String>, TestError> {
         let description = format!("{} `{}`", self.family, command.chars().take(200).collect::<String>());
-        writeln!(self.commands, "{command}").and_then(|()| self.commands.flush()).context(&description)?;
+        writeln!(self.command_stdin, "{command}").and_then(|()| self.command_stdin.flush()).context(&description)?;
         let mut output = Vec::new();
         loop {
             match self.lines.recv_timeout(RESPONSE_TIMEOUT) {

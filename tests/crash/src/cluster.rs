@@ -101,9 +101,11 @@ impl<'a> Cluster<'a> {
     ) -> Result<Cluster<'a>, TestError> {
         let network = (isolation == NodeIsolation::NetworkNamespace).then(|| Network::new(3)).transpose()?;
         let plan = |at: usize| {
-            let plan = ctx.plan_for(BrokerKind::Thalweg)?.with("min.insync.replicas", "2");
-            let plan = plan.with("offsets.topic.replication.factor", "3").with("transaction.state.log.min.isr", "2");
-            let plan = adjust(plan.with("transaction.state.log.replication.factor", "3"));
+            let plan = ctx.plan_for(BrokerKind::Thalweg)?.with_config("min.insync.replicas", "2");
+            let plan = plan
+                .with_config("offsets.topic.replication.factor", "3")
+                .with_config("transaction.state.log.min.isr", "2");
+            let plan = adjust(plan.with_config("transaction.state.log.replication.factor", "3"));
             Ok(match &network {
                 Some(network) => plan.on_machine(&network.host(at), &network.command_prefix(at)),
                 None => plan,
@@ -136,8 +138,8 @@ impl<'a> Cluster<'a> {
 
     /// Injects a fault into a node. IDs start at 1.
     pub fn inject_fault(&mut self, id: i32, fault: NodeFault) -> Result<(), TestError> {
-        if let NodeFault::ClusterPowerLoss(journal) = fault {
-            return cut_power(&mut self.members, journal);
+        if let NodeFault::ClusterPowerLoss(mode) = fault {
+            return cut_power(&mut self.members, mode);
         }
         let at = usize::try_from(id).unwrap_or_default();
         let Some(member) = at.checked_sub(1).and_then(|at| self.members.get_mut(at)) else {
@@ -150,12 +152,12 @@ impl<'a> Cluster<'a> {
                 std::mem::swap(&mut member.plan.binary, &mut member.next_binary);
                 return member.process.take().map_or(Ok(()), terminate);
             }
-            (NodeFault::PowerLoss(journal) | NodeFault::ClusterPowerLoss(journal), _) => {
-                return cut_power(std::slice::from_mut(member), journal);
+            (NodeFault::PowerLoss(mode) | NodeFault::ClusterPowerLoss(mode), _) => {
+                return cut_power(std::slice::from_mut(member), mode);
             }
             (NodeFault::DiskFailure, _) => member.volume()?.cut_power(JournalLost, &[])?,
             (NodeFault::Pause, _) => running.pause()?,
-            (NodeFault::Isolate(journal), Some(network)) => network.isolate(at, journal)?,
+            (NodeFault::Isolate(mode), Some(network)) => network.isolate(at, mode)?,
             (NodeFault::Isolate(_), None) => return fail("a network partition requires a network namespace per node"),
         }
         member.active_fault = Some(fault);
@@ -255,10 +257,10 @@ fn terminate(node: ChildProcess) -> Result<(), TestError> {
 
 /// Cuts the power of these nodes. They are suspended first, because a node without power cannot report that its disk
 /// has failed.
-fn cut_power(members: &mut [Member], journal: volume::PowerLossMode) -> Result<(), TestError> {
+fn cut_power(members: &mut [Member], mode: volume::PowerLossMode) -> Result<(), TestError> {
     members.iter().filter_map(|member| member.process.as_ref()).try_for_each(ChildProcess::pause)?;
     for member in members {
-        member.volume()?.cut_power(journal, &[])?;
+        member.volume()?.cut_power(mode, &[])?;
         member.remount()?;
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Computes the records that a `read_committed` consumer sees. Does no I/O.
 
-use crate::wire::batch::{records, split};
+use crate::wire::batch::{records, split_batches};
 use conformance::error::TestError;
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub struct CommittedRecords {
 pub fn committed(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -> Result<CommittedRecords, TestError> {
     let mut seen = CommittedRecords { next: from, ..CommittedRecords::default() };
     let mut ended: BTreeSet<&(i64, i64)> = BTreeSet::new();
-    for batch in split(bytes) {
+    for batch in split_batches(bytes) {
         let (producer, attributes, records) = (producer_id(batch), batch[22], records(batch)?);
         let Some(last) = records.last().map(|record| record.offset) else { continue };
         let txn = aborted.iter().find(|txn| txn.0 == producer && txn.1 <= last && !ended.contains(txn));

@@ -25,7 +25,7 @@ pub enum NodeFault {
     /// A power loss. Unless `suspend_first` is set, the node first sees its disk fail.
     LosePower {
         /// The effect on the file system journal.
-        power_loss: PowerLossMode,
+        mode: PowerLossMode,
         /// Whether to send SIGSTOP first.
         suspend_first: bool,
         /// Whether some unsynced data reaches the disk through write-back.
@@ -76,11 +76,11 @@ pub struct FaultStats {
     /// Records acknowledged with acks=1.
     pub acked_leader: u64,
     /// Acknowledged records that were lost.
-    pub lost: u64,
+    pub lost_records: u64,
     /// Duplicated records.
-    pub duplicated: u64,
+    pub duplicated_records: u64,
     /// Records with acks=1 that were lost in a power loss, which is allowed.
-    pub lost_acks_1: u64,
+    pub lost_acked_leader: u64,
     /// Acknowledged offset commits.
     pub commits: u64,
     /// The slowest startup after a fault.
@@ -93,12 +93,12 @@ pub struct FaultStats {
 
 impl FaultStats {
     fn add(&mut self, result: &CheckReport, label: &str) {
-        self.acked_all += result.acked_all;
-        self.acked_leader += result.acked_leader;
-        self.lost += result.lost;
-        self.duplicated += result.duplicated;
-        self.lost_acks_1 += result.allowed_losses;
-        self.commits += result.commits;
+        self.acked_all += result.acks_all_records;
+        self.acked_leader += result.acks_leader_records;
+        self.lost_records += result.lost_records;
+        self.duplicated_records += result.duplicated_records;
+        self.lost_acked_leader += result.allowed_losses;
+        self.commits += result.acked_commits;
         self.anomalies.extend(result.anomalies.iter().map(|anomaly| format!("{label}: {anomaly}")));
     }
 
@@ -111,9 +111,9 @@ impl FaultStats {
             self.acked_all,
             self.acked_leader,
             self.commits,
-            self.lost,
-            self.duplicated,
-            self.lost_acks_1,
+            self.lost_records,
+            self.duplicated_records,
+            self.lost_acked_leader,
             self.elapsed.as_millis() / u128::from(self.fault_count.max(1)),
             self.slowest_start.as_millis(),
         )
@@ -164,8 +164,8 @@ impl FaultRound {
             std::fs::remove_dir_all(&data).context(data.display())?;
         }
         let mut plan = Plan::new(std::slice::from_ref(&data), &storm.dir.join("node.log"))
-            .with("log.flush.offset.checkpoint.interval.ms", if rng.one_in(2) { 300 } else { 60_000 })
-            .with("replica.high.watermark.checkpoint.interval.ms", 500);
+            .with_config("log.flush.offset.checkpoint.interval.ms", if rng.one_in(2) { 300 } else { 60_000 })
+            .with_config("replica.high.watermark.checkpoint.interval.ms", 500);
         let load = Load::start(storm.cast, seed)?;
         let node = plan.start()?;
         // A full index rolls the segment, so a small index gives segments below the minimum of `segment.bytes`.
@@ -213,9 +213,8 @@ impl FaultRound {
             FaultKind::Kills => NodeFault::Kill { suspend_first },
             FaultKind::PowerLosses if self.rng.one_in(6) => NodeFault::KillThenPowerLoss,
             FaultKind::PowerLosses => {
-                let power_loss =
-                    if self.rng.one_in(2) { PowerLossMode::JournalKept } else { PowerLossMode::JournalLost };
-                NodeFault::LosePower { power_loss, suspend_first, partial_writeback: self.rng.one_in(2) }
+                let mode = if self.rng.one_in(2) { PowerLossMode::JournalKept } else { PowerLossMode::JournalLost };
+                NodeFault::LosePower { mode, suspend_first, partial_writeback: self.rng.one_in(2) }
             }
         }
     }
@@ -233,19 +232,19 @@ impl FaultRound {
         self.load.await_acks(more, CLIENT_DEADLINE)?;
         match fault {
             NodeFault::Kill { suspend_first } => self.kill(suspend_first)?,
-            NodeFault::LosePower { power_loss, suspend_first, partial_writeback } => {
+            NodeFault::LosePower { mode, suspend_first, partial_writeback } => {
                 let ranges = if partial_writeback { self.random_file_ranges()? } else { Vec::new() };
                 if suspend_first && let Some(node) = &self.node {
                     node.process.pause()?;
                 }
-                self.power_loss(power_loss, &ranges)?;
+                self.cut_power(mode, &ranges)?;
             }
             NodeFault::KillThenPowerLoss => {
                 self.kill(false)?;
                 self.load.close()?;
                 self.node = Some(self.start()?);
                 self.read_logs()?;
-                self.power_loss(PowerLossMode::JournalLost, &[])?;
+                self.cut_power(PowerLossMode::JournalLost, &[])?;
             }
         }
         self.load.close()?;
@@ -263,11 +262,11 @@ impl FaultRound {
         node.kill()
     }
 
-    fn power_loss(&mut self, journal: PowerLossMode, ranges: &[(PathBuf, u64, u64)]) -> Result<(), TestError> {
+    fn cut_power(&mut self, mode: PowerLossMode, ranges: &[(PathBuf, u64, u64)]) -> Result<(), TestError> {
         let Some(volume) = &self.volume else { return fail("a power loss requires a volume") };
         self.load.discard_responses();
         let invoked = self.load.shared.tick();
-        volume.cut_power(journal, ranges)?;
+        volume.cut_power(mode, ranges)?;
         self.kill(false)?;
         // Wait until the responses that were in flight at the power loss have been read.
         self.load.close()?;

@@ -46,7 +46,7 @@ pub struct Cast {
     /// The number of idempotent acks=all producers, which retry unacknowledged batches.
     pub idempotent: u32,
     /// The number of acks=1 producers, and also of acks=0 producers.
-    pub non_idempotent: u32,
+    pub non_idempotent_producers: u32,
     /// The number of consumers.
     pub consumers: u32,
     /// The number of groups, each with one committer.
@@ -67,7 +67,7 @@ impl Default for Cast {
             partitions: 4,
             replicas: 1,
             idempotent: 3,
-            non_idempotent: 1,
+            non_idempotent_producers: 1,
             consumers: 2,
             groups: 2,
             topics: true,
@@ -164,7 +164,7 @@ impl Load {
             clients.push(Box::new(idempotent::IdempotentProducer::new(next(), &cast, seed)));
         }
         for acks in [1, 0] {
-            for _ in 0..cast.non_idempotent {
+            for _ in 0..cast.non_idempotent_producers {
                 clients.push(Box::new(non_idempotent::NonIdempotentProducer::new(next(), acks, &cast, seed)));
             }
         }
@@ -225,13 +225,13 @@ impl Load {
     /// requests.
     pub fn await_acks(&self, more: u64, deadline: Duration) -> Result<(), TestError> {
         let gate = &self.shared.gate;
-        let before = gate.acked_so_far();
+        let before = gate.acked_count();
         ensure(gate.await_acks(more, deadline), || {
             let mut lines = gate.report();
             let events = self.shared.events.lock().unwrap_or_else(PoisonError::into_inner);
             let rejected = events.iter().filter(|event| matches!(event, Event::Rejected { .. }));
             lines.extend(rejected.take(MAX_REPORTED_ERRORS).map(|event| format!("{event:?}")));
-            let acked = gate.acked_so_far() - before;
+            let acked = gate.acked_count() - before;
             format!("{acked} of {more} more records were acked within {deadline:?}\n    {}", lines.join("\n    "))
         })
     }

@@ -101,7 +101,7 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<bool, TestError> {
-    let chosen = runner::select_scenarios(scenarios::ALL, &options.name_filters);
+    let chosen = runner::select_scenarios(scenarios::ALL_SCENARIOS, &options.name_filters);
     if options.list {
         chosen.iter().for_each(|(name, _)| println!("{name}"));
         return Ok(true);

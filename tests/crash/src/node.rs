@@ -42,7 +42,7 @@ impl Plan {
     }
 
     /// Adds a broker config.
-    pub fn with(mut self, key: &'static str, value: impl ToString) -> Plan {
+    pub fn with_config(mut self, key: &'static str, value: impl ToString) -> Plan {
         self.settings.push((key, value.to_string()));
         self
     }

@@ -16,9 +16,9 @@ use conformance::harness::ScenarioContext;
 pub(crate) type Scenario = fn(&ScenarioContext<'_>, &Options) -> Result<(), TestError>;
 
 /// All scenarios by name, in execution order.
-pub(crate) const ALL: &[(&str, Scenario)] = &[
-    ("power_cuts_under_load_lose_nothing_acked", single_node::power_losses),
-    ("kill_9_storms_lose_nothing_acked", single_node::kills),
+pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
+    ("power_cuts_under_load_lose_nothing_acked", single_node::survives_power_losses),
+    ("kill_9_storms_lose_nothing_acked", single_node::survives_kills),
     ("a_log_dir_whose_disk_dies_goes_offline_and_the_other_keeps_working", disks::disk_loses_power),
     ("a_failed_sync_is_never_retried", disks::fsync_fails_on_overcommitted_disk),
     ("a_syscall_that_fails_once_takes_one_log_dir_offline", disks::syscall_fails_once),
@@ -26,11 +26,11 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("a_nearly_full_disk_rejects_only_produce_requests", disk_full::nearly_full),
     ("a_full_disk_loses_nothing_acked", disk_full::completely_full),
     ("negative_control_a_disk_that_ignores_syncs_is_detected", single_node::detects_missing_syncs),
-    ("a_cluster_under_load_survives_kills", replicated::kills),
-    ("a_cluster_under_load_survives_rolling_restarts", replicated::restarts),
+    ("a_cluster_under_load_survives_kills", replicated::survives_kills),
+    ("a_cluster_under_load_survives_rolling_restarts", replicated::survives_restarts),
     ("a_cluster_under_load_survives_cut_links_and_pauses", replicated::network_partitions),
-    ("a_cluster_under_load_survives_power_cuts", replicated::power_losses),
-    ("a_cluster_under_load_survives_failing_disks", replicated::disk_failures),
+    ("a_cluster_under_load_survives_power_cuts", replicated::survives_power_losses),
+    ("a_cluster_under_load_survives_failing_disks", replicated::survives_disk_failures),
     ("negative_control_replicas_in_memory_do_not_survive_an_outage", replicated::detects_page_cache_loss),
     ("what_is_read_is_written_once_whatever_is_killed", exactly_once::survives_kills),
     ("what_is_read_is_written_once_whoever_is_cut_off", exactly_once::survives_network_partitions),

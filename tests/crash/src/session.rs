@@ -36,7 +36,7 @@ impl Session {
         let no_clients = Cast {
             partitions,
             idempotent: 0,
-            non_idempotent: 0,
+            non_idempotent_producers: 0,
             consumers: 0,
             groups: 0,
             topics: false,

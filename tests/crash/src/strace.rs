@@ -26,7 +26,13 @@ pub fn threads(pid: u32, name: &str) -> Result<Vec<u32>, TestError> {
 }
 
 /// Makes a thread's `nth` next `call` fail with `error`. All write and sync calls are logged to `trace`.
-pub fn inject(thread: u32, call: &str, error: &str, nth: u32, trace: &Path) -> Result<ChildProcess, TestError> {
+pub fn inject_syscall_error(
+    thread: u32,
+    call: &str,
+    error: &str,
+    nth: u32,
+    trace: &Path,
+) -> Result<ChildProcess, TestError> {
     require_strace()?;
     let mut command = Command::new("strace");
     command.args(["-y", "-e", "trace=fdatasync,fsync,syncfs,sync_file_range,pwritev,pwrite64,write,ftruncate"]);

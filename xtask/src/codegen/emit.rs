@@ -37,13 +37,13 @@ pub(super) fn message(message: &Message, all: &[Message]) -> String {
 
 fn emit_imports(message: &Message) -> String {
     let mut uses = vec!["crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink}".to_owned()];
-    let any = |filter: &dyn Fn(&Type) -> bool| {
+    let any = |predicate: &dyn Fn(&Type) -> bool| {
         message.structs.iter().flat_map(|s| &s.fields).any(|field| {
             let mut kind = &field.kind;
             while let Type::Array(element) = kind {
                 kind = element;
             }
-            filter(kind)
+            predicate(kind)
         })
     };
     if any(&|kind| matches!(kind, Type::String | Type::Bytes)) {
@@ -218,21 +218,21 @@ fn emit_default_impl(out: &mut String, s: &Struct, message: &Message) {
     let _ = writeln!(out, "}}\n}}\n}}\n");
 }
 
-/// Returns a condition that tests whether `version` is in `filter`, given that it is in `known`. Returns `None` if that
+/// Returns a condition that tests whether `version` is in `versions`, given that it is in `known`. Returns `None` if that
 /// is always true.
-pub(super) fn version_condition(filter: Versions, known: Versions) -> Option<String> {
-    let filter = filter.intersect(known);
-    if filter.covers(known) {
+pub(super) fn version_condition(versions: Versions, known: Versions) -> Option<String> {
+    let versions = versions.intersect(known);
+    if versions.covers(known) {
         return None;
     }
-    if filter.is_empty() {
+    if versions.is_empty() {
         return Some("false".into());
     }
-    Some(match (filter.low > known.low, filter.high < known.high) {
-        (true, true) if filter.low == filter.high => format!("version == {}", filter.low),
-        (true, true) => format!("({}..={}).contains(&version)", filter.low, filter.high),
-        (true, false) => format!("version >= {}", filter.low),
-        _ => format!("version <= {}", filter.high),
+    Some(match (versions.low > known.low, versions.high < known.high) {
+        (true, true) if versions.low == versions.high => format!("version == {}", versions.low),
+        (true, true) => format!("({}..={}).contains(&version)", versions.low, versions.high),
+        (true, false) => format!("version >= {}", versions.low),
+        _ => format!("version <= {}", versions.high),
     })
 }
 
@@ -569,7 +569,7 @@ fn write_value(
     }
     let version = field.versions.intersect(known);
     let named = full_name(message, s, field);
-    let reject = match version_condition(field.nullable, version) {
+    let null_check = match version_condition(field.nullable, version) {
         None => String::new(),
         Some(when) => format!(
             "if !({when}) && {path}.is_none() {{ return Err(EncodeError::NotNullable {{ field: \"{named}\", version }}); }}\n"
@@ -601,7 +601,7 @@ fn write_value(
         }
         other => unreachable!("{}: {other:?} cannot be nullable", field.name),
     };
-    format!("{reject}{write}")
+    format!("{null_check}{write}")
 }
 
 fn emit_write_value(kind: &Type, compact: &str, path: &str, sink: &str, by_ref: bool) -> String {

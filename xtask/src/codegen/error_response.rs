@@ -160,8 +160,8 @@ impl ErrorResponseEmitter<'_> {
                 self.struct_literal(element, vec![(names::field(&named.name), conversion_expr(named, "asked", false))])
             }
         };
-        let requested = if value.contains("asked") { "asked" } else { "_" };
-        Some(format!("{}.map(|{requested}| {value})", iter_expr(source, path)))
+        let binding = if value.contains("asked") { "asked" } else { "_" };
+        Some(format!("{}.map(|{binding}| {value})", iter_expr(source, path)))
     }
 
     fn nested_items(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {

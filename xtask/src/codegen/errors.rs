@@ -22,7 +22,7 @@ pub(super) fn response(out: &mut String, message: &Message, s: &Struct) {
         out,
         "impl {head}{lifetime} {{
             #[inline]
-            {visible}fn any_error(&self, {is}: impl Fn(i16) -> bool + Copy) -> bool {{
+            {visible}fn has_error_matching(&self, {is}: impl Fn(i16) -> bool + Copy) -> bool {{
                 {body}
             }}
         }}\n"
@@ -60,8 +60,8 @@ fn error_check_expr(message: &Message, field: &Field) -> Option<String> {
     inner(&field.kind).filter(|name| has_error_code(message, name))?;
     let is_array = matches!(field.kind, Type::Array(_));
     Some(match (is_array, field.is_option()) {
-        (true, true) => format!("self.{name}.iter().flatten().any(|value| value.any_error(is))"),
-        (false, true) | (true, false) => format!("self.{name}.iter().any(|value| value.any_error(is))"),
-        (false, false) => format!("self.{name}.any_error(is)"),
+        (true, true) => format!("self.{name}.iter().flatten().any(|value| value.has_error_matching(is))"),
+        (false, true) | (true, false) => format!("self.{name}.iter().any(|value| value.has_error_matching(is))"),
+        (false, false) => format!("self.{name}.has_error_matching(is)"),
     })
 }

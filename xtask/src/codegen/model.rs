@@ -90,9 +90,9 @@ pub(super) struct Message {
     pub(super) key: Option<i16>,
     pub(super) versions: Versions,
     pub(super) flexible: Versions,
-    pub(super) unstable: bool,
-    pub(super) on_broker: bool,
-    pub(super) on_controller: bool,
+    pub(super) is_unstable: bool,
+    pub(super) served_by_broker: bool,
+    pub(super) served_by_controller: bool,
     pub(super) forwardable: bool,
     pub(super) cluster_action: bool,
     /// The message itself first, then the structures that it uses.

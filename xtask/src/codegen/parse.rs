@@ -60,22 +60,22 @@ fn parse_header(line: &str) -> Result<Message, String> {
         key: None,
         versions: Versions::EMPTY,
         flexible: Versions::EMPTY,
-        unstable: false,
-        on_broker: false,
-        on_controller: false,
+        is_unstable: false,
+        served_by_broker: false,
+        served_by_controller: false,
         forwardable: false,
         cluster_action: false,
         structs: vec![],
     };
     while let Some(word) = words.next() {
         match word {
-            "unstable" => message.unstable = true,
+            "unstable" => message.is_unstable = true,
             "forwardable" => message.forwardable = true,
             "cluster-action" => message.cluster_action = true,
             "on" => {
                 let listeners = words.next().unwrap_or_default();
-                message.on_broker = listeners.split(',').any(|listener| listener == "broker");
-                message.on_controller = listeners.split(',').any(|listener| listener == "controller");
+                message.served_by_broker = listeners.split(',').any(|listener| listener == "broker");
+                message.served_by_controller = listeners.split(',').any(|listener| listener == "controller");
             }
             "fx-" => {}
             _ if word.starts_with("fx") => message.flexible = versions(&word[2..])?,

@@ -51,15 +51,15 @@ pub(super) fn api_keys(messages: &[Message]) -> String {
         "/// Returns the static properties of this API.\n#[must_use]\nconst fn row(self) -> Row {\nmatch self {\n",
     );
     for request in &requests {
-        let high = request.versions.high - i16::from(request.unstable);
+        let high = request.versions.high - i16::from(request.is_unstable);
         let flexible = if request.flexible.is_empty() { i16::MAX } else { request.flexible.low };
         let _ = writeln!(
             out,
             "ApiKey::{0} => Row {{ name: \"{0}\", low: {1}, high: {high}, flexible: {flexible}, broker: {2}, controller: {3}, forwardable: {4}, cluster_action: {5} }},",
             api(request),
             request.versions.low,
-            request.on_broker,
-            request.on_controller,
+            request.served_by_broker,
+            request.served_by_controller,
             request.forwardable,
             request.cluster_action
         );

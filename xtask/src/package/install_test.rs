@@ -15,7 +15,7 @@ const BASE: &str = "--include=systemd,systemd-sysv,dbus,curl";
 const CONTAINER_DIR: &str = "target/fresh-debian";
 
 /// The guide pages that are run before the reboot.
-const PAGES: [&str; 4] = ["start.md", "service.md", "configure.md", "backup.md"];
+const PAGES: [&str; 5] = ["start.md", "quickstart.md", "service.md", "configure.md", "backup.md"];
 /// The kinds of code blocks that apply to this machine.
 const BLOCK_KINDS: [&str; 2] = ["sh", "sh debian"];
 
@@ -23,27 +23,27 @@ const BLOCK_KINDS: [&str; 2] = ["sh", "sh debian"];
 const REBOOT_EXIT_CODE: i32 = 133;
 
 /// The guide page that produces the first record. Its duration is measured.
-const FIRST_PAGE: &str = "start.md";
+const FIRST_PAGE: &str = "quickstart.md";
 
 /// The systemd unit that runs the script on each boot. The script runs the next part, then reboots or powers off.
-const SYSTEMD_UNIT: &str = "[Unit]\nAfter=multi-user.target thalweg.service\n[Service]\nType=oneshot\nStandardOutput=append:/root/said\n\
-                    StandardError=append:/root/said\nExecStart=/bin/bash /root/try.sh\n[Install]\nWantedBy=default.target\n";
+const SYSTEMD_UNIT: &str = "[Unit]\nAfter=multi-user.target thalweg.service\n[Service]\nType=oneshot\nStandardOutput=append:/root/output\n\
+                    StandardError=append:/root/output\nExecStart=/bin/bash /root/try.sh\n[Install]\nWantedBy=default.target\n";
 
 const POST_REBOOT_SCRIPT: &str = r#"
-says "the node is running after a reboot" systemctl is-active thalweg
+check "the node is running after a reboot" systemctl is-active thalweg
 thalweg consume rides --count 1 | grep Lagos
-says "no recovery was needed" test -z "$(journalctl --boot --unit thalweg --no-pager | grep 'not closed' || true)"
+check "no recovery was needed" test -z "$(journalctl --boot --unit thalweg --no-pager | grep 'unclean shutdown' || true)"
 echo '# mine' >> /etc/thalweg/server.properties
 @UPGRADE@
-says "the newer version is installed" test "$(dpkg-query --show --showformat '${Version}' thalweg)" = @NEXT@
-says "the edited configuration is preserved" grep mine /etc/thalweg/server.properties
-says "the service runs again" systemctl is-active thalweg
+check "the newer version is installed" test "$(dpkg-query --show --showformat '${Version}' thalweg)" = @NEXT@
+check "the edited configuration is preserved" grep mine /etc/thalweg/server.properties
+check "the service runs again" systemctl is-active thalweg
 thalweg consume rides --count 1 | grep Lagos
 apt remove --yes thalweg
-says "the service is removed" test ! -e /usr/bin/thalweg
-says "the data is preserved" test -d /var/lib/thalweg/data
+check "the service is removed" test ! -e /usr/bin/thalweg
+check "the data is preserved" test -d /var/lib/thalweg/data
 apt purge --yes thalweg
-says "the configuration is removed" test ! -e /etc/thalweg/server.properties
+check "the configuration is removed" test ! -e /etc/thalweg/server.properties
 "#;
 
 pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), String> {
@@ -71,7 +71,7 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
         status if status.code() == Some(REBOOT_EXIT_CODE) => boot()?,
         status => status,
     };
-    let output = std::fs::read_to_string(files.join("said")).map_err(path_error(&files))?;
+    let output = std::fs::read_to_string(files.join("output")).map_err(path_error(&files))?;
     println!("{output}");
     if !ended.success() || !files.join("done").exists() {
         return Err(format!("the last command above failed; the container's files are in {}", machine.display()));
@@ -129,7 +129,7 @@ fn container_script(next: &str) -> Result<String, String> {
     }
     let last =
         POST_REBOOT_SCRIPT.replace("@UPGRADE@", &page_commands("upgrade.md", &["sh upgrade"])?).replace("@NEXT@", next);
-    let check_fn = "says() { what=$1; shift; \"$@\" && echo \"== $what\"; }";
+    let check_fn = "check() { what=$1; shift; \"$@\" && echo \"== $what\"; }";
     // Any failure powers off the machine without creating `/root/done`.
     Ok(format!(
         "set -eEo pipefail\nexport DEBIAN_FRONTEND=noninteractive HOME=/root\ncd /root\ntrap 'systemctl poweroff' ERR\n{check_fn}\n\

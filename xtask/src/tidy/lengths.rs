@@ -65,7 +65,7 @@ mod tests {
     fn findings_for(path: &str, text: String) -> Vec<(String, bool)> {
         check(&SourceFile { path: path.to_owned(), text })
             .into_iter()
-            .map(|found| (found.message, found.warning))
+            .map(|found| (found.message, found.is_warning))
             .collect()
     }
 

@@ -34,12 +34,12 @@ pub(super) fn find_unreachable_tests(files: &[SourceFile]) -> Vec<Finding> {
     files.iter().filter(never_runs).map(|file| Finding::new(&file.path, message)).collect()
 }
 
-/// Returns the entries of the tables whose name satisfies `filter`, as (line number, line, previous line).
-fn entries(text: &str, filter: impl Fn(&str) -> bool) -> Vec<(usize, &str, &str)> {
+/// Returns the entries of the tables whose name satisfies `is_section`, as (line number, line, previous line).
+fn entries(text: &str, is_section: impl Fn(&str) -> bool) -> Vec<(usize, &str, &str)> {
     let (mut inside, mut above, mut found) = (false, "", Vec::new());
     for (index, line) in text.lines().enumerate() {
         if line.starts_with('[') {
-            inside = filter(line.trim_matches(['[', ']']));
+            inside = is_section(line.trim_matches(['[', ']']));
         } else if inside && line.contains('=') && !line.trim_start().starts_with('#') {
             found.push((index + 1, line, above));
         }

@@ -13,7 +13,7 @@ mod load;
 pub mod markers;
 mod producer_ids;
 mod pruning;
-mod shares;
+mod share_states;
 mod transactions;
 mod waker;
 
@@ -22,7 +22,7 @@ pub use action_queue::{PostCommitQueue, QueuedAction};
 pub use groups::{GroupCoordinator, group_settings};
 pub use producer_ids::ProducerIds;
 pub use pruning::StatePruning;
-pub use shares::{ShareCoordinator, share_settings};
+pub use share_states::{ShareCoordinator, share_settings};
 pub use transactions::{TransactionCoordinator, transaction_settings};
 pub use waker::CoordinatorWaker;
 

@@ -83,23 +83,23 @@ impl SharePartitionManager {
         if let Some(known) = partitions.get(key).filter(|known| known.matches_partition(&partition, epoch)) {
             return Ok(Arc::clone(known));
         }
-        let held = Arc::new(HostedSharePartition::new(key.clone(), partition, epoch));
-        if let Some(before) = partitions.insert(key.clone(), Arc::clone(&held)) {
+        let share_partition = Arc::new(HostedSharePartition::new(key.clone(), partition, epoch));
+        if let Some(before) = partitions.insert(key.clone(), Arc::clone(&share_partition)) {
             before.close(&not_leader_error(NodeId::NONE));
         }
         drop(partitions);
-        tokio::task::spawn_local(hosted_partition::load(Arc::clone(coordinators), Arc::clone(&held)));
-        Ok(held)
+        tokio::task::spawn_local(hosted_partition::load(Arc::clone(coordinators), Arc::clone(&share_partition)));
+        Ok(share_partition)
     }
 
     /// Evicts a share partition, so that it is reloaded on next use.
-    pub fn evict(&self, held: &Arc<HostedSharePartition>, reason: &ApiError) {
+    pub fn evict(&self, share_partition: &Arc<HostedSharePartition>, reason: &ApiError) {
         let mut partitions = self.partitions.lock();
-        if partitions.get(&held.key).is_some_and(|known| Arc::ptr_eq(known, held)) {
-            partitions.remove(&held.key);
+        if partitions.get(&share_partition.key).is_some_and(|known| Arc::ptr_eq(known, share_partition)) {
+            partitions.remove(&share_partition.key);
         }
         drop(partitions);
-        held.close(reason);
+        share_partition.close(reason);
     }
 
     /// Ends a member's session and releases its acquired records. `connection` is the connection that closed, if any.
@@ -117,24 +117,29 @@ impl SharePartitionManager {
         let of_group: Vec<Arc<HostedSharePartition>> = {
             let partitions = self.partitions.lock();
             let from = Key { group: Arc::clone(group), topic: types::Uuid::ZERO, partition: i32::MIN };
-            partitions.range(from..).take_while(|(key, _)| key.group == *group).map(|(_, held)| held.clone()).collect()
+            partitions
+                .range(from..)
+                .take_while(|(key, _)| key.group == *group)
+                .map(|(_, share_partition)| share_partition.clone())
+                .collect()
         };
-        for held in of_group {
-            held.release_member(coordinators, member);
+        for share_partition in of_group {
+            share_partition.release_member(coordinators, member);
             if is_last {
-                self.evict_if_unused(coordinators, &held);
+                self.evict_if_unused(coordinators, &share_partition);
             }
         }
     }
 
     /// Evicts a share partition whose group has no members on this node, because its start offset may be altered while
     /// no one is consuming. A partition with pending dead-letter records stays until they are written.
-    fn evict_if_unused(&self, coordinators: &Coordinators, held: &Arc<HostedSharePartition>) {
-        let limits = self.settings(&coordinators.context.image(), &held.key.group).limits;
-        let is_dying = held.with_state(coordinators, |share| (!share.pending_dead_letters(&limits).is_empty(), false));
-        if !matches!(is_dying, Ok(Some(true))) && !self.sessions().has_group(&held.key.group) {
+    fn evict_if_unused(&self, coordinators: &Coordinators, share_partition: &Arc<HostedSharePartition>) {
+        let limits = self.settings(&coordinators.context.image(), &share_partition.key.group).limits;
+        let is_dying =
+            share_partition.with_state(coordinators, |share| (!share.pending_dead_letters(&limits).is_empty(), false));
+        if !matches!(is_dying, Ok(Some(true))) && !self.sessions().has_group(&share_partition.key.group) {
             self.evict(
-                held,
+                share_partition,
                 &ApiError::new(ErrorCode::UnknownTopicOrPartition, "the group has no members on this broker"),
             );
         }
@@ -155,9 +160,11 @@ impl SharePartitionManager {
             return;
         }
         let all: Vec<Arc<HostedSharePartition>> = self.partitions.lock().values().cloned().collect();
-        for held in all.into_iter().filter(|held| is_off || changes.topics.contains(&held.key.topic)) {
-            if is_off || !held.is_still_leader() {
-                self.evict(&held, &not_leader_error(NodeId::NONE));
+        for share_partition in
+            all.into_iter().filter(|share_partition| is_off || changes.topics.contains(&share_partition.key.topic))
+        {
+            if is_off || !share_partition.is_still_leader() {
+                self.evict(&share_partition, &not_leader_error(NodeId::NONE));
             }
         }
     }
@@ -167,11 +174,20 @@ impl SharePartitionManager {
         let now = coordinators.context.clock.monotonic();
         let due: Vec<Arc<HostedSharePartition>> = {
             let partitions = self.partitions.lock();
-            partitions.values().filter(|held| held.deadline().is_some_and(|at| at <= now)).cloned().collect()
+            partitions
+                .values()
+                .filter(|share_partition| share_partition.deadline().is_some_and(|at| at <= now))
+                .cloned()
+                .collect()
         };
-        due.iter().for_each(|held| held.expire(coordinators, now));
+        due.iter().for_each(|share_partition| share_partition.expire(coordinators, now));
         let dead_letters_due = self.dead_letters.write_due(coordinators);
-        self.partitions.lock().values().filter_map(|held| held.deadline()).chain(dead_letters_due).min()
+        self.partitions
+            .lock()
+            .values()
+            .filter_map(|share_partition| share_partition.deadline())
+            .chain(dead_letters_due)
+            .min()
     }
 
     /// Allocates an ID for a connection on which a share session starts.

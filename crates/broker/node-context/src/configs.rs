@@ -29,7 +29,7 @@ pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> 
 pub fn quota_window(config: &NodeConfig, prefix: &str) -> Window {
     let number = |name: &str| config.get_i64(&format!("{prefix}quota.window.{name}"));
     let seconds = u32::try_from(number("size.seconds")).unwrap_or(1);
-    Window { samples: u32::try_from(number("num")).unwrap_or(1), sample_ms: seconds.saturating_mul(1_000) }
+    Window { num_samples: u32::try_from(number("num")).unwrap_or(1), sample_ms: seconds.saturating_mul(1_000) }
 }
 
 impl NodeContext {

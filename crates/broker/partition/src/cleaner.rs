@@ -40,7 +40,7 @@ pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: Thread<'_
             true
         }
         Err(ReadError::Disk(error)) => {
-            handle.fail(&error);
+            handle.report_failure(&error);
             false
         }
         Err(error) => {
@@ -97,7 +97,7 @@ fn execute_plan(
     let (started, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
     let throttle = CleanerThrottle::new(manager, thread);
     // Otherwise crash recovery would replay these segments' records from the write-ahead file into the new segments.
-    handle.write_ahead.retire_area()?;
+    handle.wal.retire_area()?;
     let limits = KeyMapConfig { map_bytes_max: map_bytes_max(manager), hash_seed: manager.context.random_secret() };
     let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &throttle)?;
     while let Some(segment) = cleaning.next_segment()? {

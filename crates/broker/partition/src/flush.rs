@@ -20,16 +20,12 @@ pub fn sync_group_commit(
     tickets: &[PendingLogSync],
 ) -> Result<(), DiskError> {
     let started = clock.monotonic();
-    handle.write_ahead.on_commit_start(started);
-    let synced = partition_log::commit(
-        handle.dir.disk().as_ref(),
-        handle.dir.path(),
-        Some(handle.write_ahead.as_ref()),
-        tickets,
-    );
+    handle.wal.on_commit_start(started);
+    let synced =
+        partition_log::commit(handle.dir.disk().as_ref(), handle.dir.path(), Some(handle.wal.as_ref()), tickets);
     metrics.group_commits.add(1);
     metrics.commit_seconds.observe(clock.monotonic().since(started));
-    if synced? == Committed::WriteAhead && handle.write_ahead.should_retire() {
+    if synced? == Committed::WalSynced && handle.wal.should_retire() {
         handle.flusher.request_wal_reclaim();
     }
     Ok(())
@@ -37,28 +33,28 @@ pub fn sync_group_commit(
 
 /// Performs the requested flush work for log directory `at` and returns whether it succeeded. Any failure takes the
 /// directory offline.
-pub fn run_flush(manager: &ReplicaManager, at: usize, work: FlushTasks) -> bool {
+pub fn run_flush(manager: &ReplicaManager, at: usize, tasks: FlushTasks) -> bool {
     let handle = &manager.log_dirs[at];
     if handle.is_offline() {
         return false;
     }
     // Never retry a failed sync: the data is lost, but a second attempt would report success.
-    try_flush(manager, at, handle, work).inspect_err(|error| handle.fail(error)).is_ok()
+    try_flush(manager, at, handle, tasks).inspect_err(|error| handle.report_failure(error)).is_ok()
 }
 
-fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, work: FlushTasks) -> Result<(), DiskError> {
-    if work.checkpoint_log_starts {
+fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: FlushTasks) -> Result<(), DiskError> {
+    if tasks.checkpoint_log_starts {
         checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
-    if work.checkpoint {
+    if tasks.checkpoint {
         advance_recovery_points(manager, at, handle)?;
-    } else if work.flush_closed_segments {
+    } else if tasks.flush_closed_segments {
         let waiting: Vec<_> = manager.partitions.in_dir(at).into_iter().filter(|log| log.awaits_flush()).collect();
         waiting.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, false))?;
     }
     // A flush has synced most segments, which makes this cheap.
-    if work.reclaim_wal {
-        handle.write_ahead.retire_area()?;
+    if tasks.reclaim_wal {
+        handle.wal.retire_area()?;
     }
     Ok(())
 }
@@ -99,7 +95,7 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
     flushed.clone().try_for_each(|(partition, ticket)| partition.after_files_synced(ticket))?;
     partition_log::flush_names(disk, root, &tickets)?;
     // A concurrent group commit may have received an I/O error first, in which case these syncs did not report it.
-    handle.write_ahead.wait_and_check()?;
+    handle.wal.wait_for_commit_and_check()?;
     flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
 }
 

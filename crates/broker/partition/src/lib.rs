@@ -117,7 +117,7 @@ pub struct Partitions {
     /// Whether any topic has required schema validation since startup. Lets most nodes skip the check.
     may_validate_schemas: AtomicBool,
     /// Whether any topic has been compacted since startup.
-    may_be_compacted: AtomicBool,
+    may_have_compacted_topics: AtomicBool,
     /// Logs that were preloaded before their partitions were assigned.
     preloader: Preloader,
     /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
@@ -162,7 +162,7 @@ impl Partitions {
             cordoned: Mutex::default(),
             assignments: PendingDirAssignments::default(),
             may_validate_schemas: AtomicBool::new(false),
-            may_be_compacted: AtomicBool::new(false),
+            may_have_compacted_topics: AtomicBool::new(false),
             preloader,
             failed_to_open: Mutex::default(),
             moves,
@@ -181,8 +181,8 @@ impl Partitions {
     }
 
     /// Returns whether any log may need compaction.
-    pub fn may_be_compacted(&self) -> bool {
-        self.may_be_compacted.load(Ordering::Relaxed)
+    pub fn may_have_compacted_topics(&self) -> bool {
+        self.may_have_compacted_topics.load(Ordering::Relaxed)
     }
 
     /// Returns a topic's produce and fetch counters on this node.
@@ -368,7 +368,7 @@ impl Partitions {
         if of_topic.key_schema_validation || of_topic.value_schema_validation {
             self.may_validate_schemas.store(true, Ordering::Relaxed);
         }
-        self.may_be_compacted.fetch_or(of_topic.compact, Ordering::Relaxed);
+        self.may_have_compacted_topics.fetch_or(of_topic.compact, Ordering::Relaxed);
         (Arc::new(of_topic), Arc::new(LogConfig { disabled_checks: self.disabled_checks.logs, ..log }))
     }
 }
@@ -378,9 +378,9 @@ fn resolve_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (T
     let set = |kind: i8, name: &str| -> BTreeMap<String, String> {
         image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     };
-    let (local, manager, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
+    let (topic_overrides, manager, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
     let node = |name: &str| manager.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
-    let mut resolved = TopicConfig::resolve(&node, &local).unwrap_or_else(|reason| {
+    let mut resolved = TopicConfig::resolve(&node, &topic_overrides).unwrap_or_else(|reason| {
         // Values are validated before they are accepted, so this can only be a value written by another Kafka version.
         tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
         TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs should be valid")

@@ -187,7 +187,8 @@ impl Partitions {
     pub(super) fn has_future(&self, tp: &TopicPartition, id: Uuid) -> bool {
         let is_its = |left: &LeftoverFutureLog| {
             let disk = self.dirs[left.dir].dir.disk();
-            left.tp == *tp && !matches!(owner(disk.as_ref(), &left.path, id), Ok(Owner::Other(_) | Owner::None))
+            left.tp == *tp
+                && !matches!(owner(disk.as_ref(), &left.path, id), Ok(Owner::OtherTopic(_) | Owner::Unassigned))
         };
         self.moves.leftovers.lock().iter().any(is_its)
     }
@@ -249,7 +250,7 @@ impl Partitions {
                 tracing::error!(%partition, %error, "failed to copy the replica; it stays in its current log dir");
                 self.moves.end(key, target_dir);
                 if let LogError::Disk(error) = &error {
-                    self.dirs[target_dir].fail(error);
+                    self.dirs[target_dir].report_failure(error);
                 }
             }
         }
@@ -394,7 +395,7 @@ impl LogDirMoveStep<'_> {
         let (_, log_start) = self.partition.future_log_params();
         // No state from a previous partition with this name in this directory may apply to this one.
         handle.purge_removed(tp)?;
-        handle.invalidate_write_ahead(tp, self.key.0)?;
+        handle.invalidate_wal(tp, self.key.0)?;
         let checkpoints =
             Checkpoints { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
         self.partitions.moves.incoming.lock().insert(tp.clone(), (to, checkpoints));
@@ -442,7 +443,7 @@ impl LogDirMoveStep<'_> {
             let renamed = old.dir.rename_with_suffix(tp, unique, "delete");
             match renamed.and_then(|path| old.dir.sync_names().map(|()| path)) {
                 Ok(path) => retired = Some(path),
-                Err(error) => old.fail(&error),
+                Err(error) => old.report_failure(&error),
             }
             Ok(directory)
         };

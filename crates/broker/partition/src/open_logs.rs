@@ -109,7 +109,7 @@ impl Partitions {
         let named = self.sync_each_dir(dirs, |handle, new| {
             // Sync outside the committer's group commit, which would otherwise have to wait for this.
             partition_log::commit(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
-            handle.write_ahead.wait_and_check()
+            handle.wal.wait_for_commit_and_check()
         });
         self.run_creation_step(opened, |_, log| !log.is_new || named[log.dir]);
     }
@@ -136,7 +136,7 @@ impl Partitions {
             let synced = if new.temp_id_files.is_empty() { Ok(()) } else { sync(handle, new) };
             let result = synced.inspect_err(|error| {
                 tracing::error!(dir = %handle.dir.path().display(), %error, "failed to create new partitions");
-                handle.fail(error);
+                handle.report_failure(error);
             });
             result.is_ok()
         });
@@ -170,7 +170,7 @@ impl Partitions {
                         let created = self.dirs[at].fail_on_disk_error(self.create_log(tp, at, Arc::clone(config)));
                         (at, created.inspect_err(|_| self.pin_partially_created(missing, at))?, true)
                     }
-                    Err(offline) => return Ok(Err(offline)),
+                    Err(offline_dir) => return Ok(Err(offline_dir)),
                 }
             }
         };
@@ -218,7 +218,7 @@ impl Partitions {
         self.report_dir_assignment(&missing, at);
         let UnopenedPartition { tp, id, registration, settings: (topic, _) } = missing;
         let handle = &self.dirs[at];
-        log.attach_wal(Arc::clone(&handle.write_ahead), id);
+        log.attach_wal(Arc::clone(&handle.wal), id);
         // Deleted records were committed, even if the checkpointed high watermark is older.
         let high_watermark = high_watermark.max(log.log_start());
         let replica = Replica::new(self.node, true, log.log_end(), high_watermark)

@@ -174,19 +174,22 @@ impl State {
 
     /// Removes and returns the waiters for `event`.
     fn take_waiters(&mut self, event: Event) -> Vec<Arc<Signal>> {
-        self.event_waiters.extract_if(.., |(_, other)| *other == event).map(|(signal, _)| signal).collect()
+        self.event_waiters
+            .extract_if(.., |(_, awaited_event)| *awaited_event == event)
+            .map(|(signal, _)| signal)
+            .collect()
     }
 
     /// Removes and returns the followers' signals: those of delayed fetches and of fetch sessions in which the
     /// partition is idle.
     fn take_follower_waiters(&mut self) -> Vec<Arc<Signal>> {
         let is_follower =
-            |(_, other): &mut (Arc<Signal>, Event)| matches!(other, Event::Appended | Event::ChangedWhileIdle(_));
+            |(_, event): &mut (Arc<Signal>, Event)| matches!(event, Event::Appended | Event::ChangedWhileIdle(_));
         self.event_waiters.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
     }
 
     /// Passes the new high watermark to the log and returns the waiters to wake.
-    fn wakeups(&mut self) -> Vec<Arc<Signal>> {
+    fn take_ready_waiters(&mut self) -> Vec<Arc<Signal>> {
         let reached = self.replica.high_watermark();
         self.log.on_high_watermark(reached);
         let mut woken = self.take_waiters(Event::RecordsVisible);
@@ -211,7 +214,7 @@ impl State {
             return HighWatermarkWakeups::default();
         }
         HighWatermarkWakeups {
-            wakeups: self.wakeups(),
+            waiters: self.take_ready_waiters(),
             listener: self.listener.clone().map(|observer| (observer, now)),
         }
     }
@@ -254,13 +257,13 @@ impl State {
 /// The waiters and listener to notify of a new high watermark, once no lock is held.
 #[derive(Default)]
 struct HighWatermarkWakeups {
-    wakeups: Vec<Arc<Signal>>,
+    waiters: Vec<Arc<Signal>>,
     listener: Option<(Weak<dyn HighWatermarkListener>, Offset)>,
 }
 
 impl HighWatermarkWakeups {
     fn notify(self) {
-        wake_all(self.wakeups);
+        wake_all(self.waiters);
         if let Some((observer, high_watermark)) = self.listener
             && let Some(observer) = observer.upgrade()
         {
@@ -383,8 +386,8 @@ impl Partition {
             }
         }
         let mut moved = state.high_watermark_wakeups(before);
-        moved.wakeups.extend(state.take_waiters(Event::Deleted));
-        moved.wakeups.extend(state.take_follower_waiters());
+        moved.waiters.extend(state.take_waiters(Event::Deleted));
+        moved.waiters.extend(state.take_follower_waiters());
         if state.replica.leader() != known {
             // Only the leader records where an epoch starts; a follower learns it from the batches.
             if state.replica.is_leader() {
@@ -392,7 +395,7 @@ impl Partition {
             } else {
                 state.log.remove_empty_epoch();
             }
-            moved.wakeups.extend(state.take_all_waiters());
+            moved.waiters.extend(state.take_all_waiters());
         }
         // The replica fetcher no longer requests a commit for the last replicated records, so do it here.
         let enqueue = if is_elected { state.queue(CommitQueueStatus::Immediate) } else { CommitQueueStatus::NotQueued };
@@ -464,7 +467,7 @@ impl Partition {
         }
         self.config.store(config);
         state.log.reconfigure(log);
-        let woken = if moved { state.wakeups() } else { Vec::new() };
+        let woken = if moved { state.take_ready_waiters() } else { Vec::new() };
         let enqueue = state.queue(CommitQueueStatus::Immediate);
         drop(state);
         self.enqueue_commit(enqueue);
@@ -598,9 +601,9 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
 }
 
 impl Commit for Partition {
-    fn take_pending_sync(&self, other: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
+    fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut state = self.lock();
-        if !self.uses_committer(other) {
+        if !self.uses_committer(committer) {
             return Ok(None);
         }
         state.commit_queue_status = CommitQueueStatus::NotQueued;
@@ -619,14 +622,14 @@ impl Commit for Partition {
         let waited = state.commit_waiters.len();
         let mut moved = state.high_watermark_wakeups(before);
         self.start_commit_delay(&mut state, waited);
-        moved.wakeups.extend(state.take_waiters(Event::Durable));
+        moved.waiters.extend(state.take_waiters(Event::Durable));
         drop(state);
         moved.notify();
         ticket.evict_from_cache();
     }
 
-    fn failed(&self, other: &Committer, error: &DiskError) {
-        if self.uses_committer(other) {
+    fn failed(&self, committer: &Committer, error: &DiskError) {
+        if self.uses_committer(committer) {
             self.mark_offline(error);
         }
     }

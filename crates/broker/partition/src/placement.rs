@@ -81,8 +81,8 @@ impl Partitions {
             Ok(Owner::Expected) => 0,
             // The error is reported when the log is opened.
             Err(_) => 1,
-            Ok(Owner::None) => 2,
-            Ok(Owner::Other(_)) => 3,
+            Ok(Owner::Unassigned) => 2,
+            Ok(Owner::OtherTopic(_)) => 3,
         }
     }
 
@@ -133,8 +133,8 @@ impl Partitions {
         missing: &UnopenedPartition<'_>,
         counts: &[usize],
     ) -> Result<usize, OfflineLogDirId> {
-        self.assigned_dir(missing, counts).or_else(|offline| {
-            let at = self.least_loaded_dir(counts).filter(|_| self.can_recreate_replica(missing.registration)).ok_or(offline)?;
+        self.assigned_dir(missing, counts).or_else(|offline_dir| {
+            let at = self.least_loaded_dir(counts).filter(|_| self.can_recreate_replica(missing.registration)).ok_or(offline_dir)?;
             tracing::info!(partition = %missing.tp, "the replica's log dir is gone; replicating it again from the leader");
             // Assign it even if the metadata already names this directory: the controller may be about to learn that
             // the replica is lost.
@@ -172,9 +172,9 @@ impl Partitions {
 
     /// Records that a partition cannot be opened on this node. If its log directory is unknown, reports it to the
     /// controller as lost, because the next startup will not know which directories existed.
-    pub(super) fn mark_in_missing_dir(&self, missing: &UnopenedPartition<'_>, offline: OfflineLogDirId) {
+    pub(super) fn mark_in_missing_dir(&self, missing: &UnopenedPartition<'_>, offline_dir: OfflineLogDirId) {
         self.in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
-        if offline.0 == Uuid::LOST_DIR && missing.registration.directory_of(self.node) != Uuid::LOST_DIR {
+        if offline_dir.0 == Uuid::LOST_DIR && missing.registration.directory_of(self.node) != Uuid::LOST_DIR {
             self.assign(missing, Uuid::LOST_DIR);
         }
     }

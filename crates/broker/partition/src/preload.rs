@@ -135,8 +135,8 @@ impl Partitions {
         let (disk, partition_dir) = (Arc::clone(handle.dir.disk()), handle.dir.partition_dir(tp));
         let has_id = match owner(disk.as_ref(), &partition_dir.path(), id)? {
             Owner::Expected => true,
-            Owner::None => false,
-            Owner::Other(_) => return Ok(None),
+            Owner::Unassigned => false,
+            Owner::OtherTopic(_) => return Ok(None),
         };
         let FoundPartitionDir {
             recovery_point,

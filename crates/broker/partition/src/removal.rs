@@ -57,8 +57,8 @@ impl Partitions {
         let (files, delay_ms) = partition.delete();
         self.rename_for_deletion(&partition.tp, partition.dir(), files, delay_ms, renamed);
         let handle = &self.dirs[partition.dir()];
-        if let Err(error) = handle.invalidate_write_ahead(&partition.tp, id) {
-            handle.fail(&error);
+        if let Err(error) = handle.invalidate_wal(&partition.tp, id) {
+            handle.report_failure(&error);
         }
     }
 

@@ -5,7 +5,7 @@ use super::leader_tasks::{MAX_BACKOFF, TieringBackoff, TieringWorker};
 use super::metadata_topic::leads_metadata_partition;
 use crate::error::TieringError;
 use client::{Isolation, read_to_end};
-use config::RestoreOrigin;
+use config::RestoreSource;
 use remote_log::{DeletionState, Event, METADATA_TOPIC, OrphanDetector, RemoteSegment, SegmentState, TopicIdPartition};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -112,8 +112,8 @@ impl TieringWorker {
             2 * i64::try_from(self.config_u64("remote.log.manager.task.interval.ms")).unwrap_or(i64::MAX / 2);
         let (now, image) = (self.manager.context.clock.wall(), self.manager.context.image());
         let origins = image.config_resources(TOPIC).filter_map(|topic| {
-            let (_, origin) = image.configs(TOPIC, topic).find(|(name, _)| *name == RestoreOrigin::CONFIG)?;
-            Some(origin.parse::<RestoreOrigin>().ok()?.topic_id)
+            let (_, origin) = image.configs(TOPIC, topic).find(|(name, _)| *name == RestoreSource::CONFIG)?;
+            Some(origin.parse::<RestoreSource>().ok()?.topic_id)
         });
         let coming_back: BTreeSet<Uuid> = origins.collect();
         let known = self.remote_logs.metadata_cache.lock();
@@ -154,7 +154,7 @@ impl TieringWorker {
 
     async fn remove_orphans(&self) -> Result<usize, TieringError> {
         let mut names: Vec<String> = {
-            let listed = self.remote_logs.store.list().await.map_err(|err| err.to_string())?;
+            let listed = self.remote_logs.store.list().await.map_err(|e| e.to_string())?;
             listed.into_iter().map(|(name, _)| name).collect()
         };
         // A segment may move to a restored topic while the records are being read. Reading them twice finds it there.
@@ -165,7 +165,7 @@ impl TieringWorker {
             }
         }
         let count = names.len();
-        self.remote_logs.store.remove(names).await.map_err(|err| err.to_string())?;
+        self.remote_logs.store.remove(names).await.map_err(|e| e.to_string())?;
         Ok(count)
     }
 

@@ -89,7 +89,7 @@ async fn open(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client
     let (security, peer_transport) = (cluster.security.clone(), cluster.transport.clone());
     let channel = ChannelOptions { client_id, security, peer_transport, ..ChannelOptions::default() };
     let options = ClientOptions { channel, api_timeout: API_TIMEOUT };
-    let mut last_logged = String::new();
+    let mut last_logged_error = String::new();
     loop {
         let opened = async {
             let client = Client::connect(&cluster.bootstrap, options.clone()).await?;
@@ -100,9 +100,9 @@ async fn open(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client
             Ok(opened) => return opened,
             Err(error) => {
                 let reason = error.to_string();
-                if manager.context.is_ready() && reason != last_logged {
+                if manager.context.is_ready() && reason != last_logged_error {
                     tracing::warn!(%reason, "tiered storage is waiting for {}", remote_log::METADATA_TOPIC);
-                    last_logged = reason;
+                    last_logged_error = reason;
                 }
                 tokio::time::sleep(RETRY).await;
             }
@@ -203,9 +203,7 @@ impl TieringWorker {
         let state = self.remote_logs.read_state_after(&newest).await.map_err(|error| error.to_string())?;
         let end = newest.segment.end();
         let log_start = self.remote_logs.remote_log_start(key, end, &state.epochs);
-        partition
-            .restore_from_remote(end, log_start, &state.epochs, &state.producers)
-            .map_err(|err| err.to_string())?;
+        partition.restore_from_remote(end, log_start, &state.epochs, &state.producers).map_err(|e| e.to_string())?;
         match is_undeleted {
             true => {
                 tracing::info!(partition = %partition.tp, %log_start, %end, "restored the deleted topic's records")
@@ -245,7 +243,7 @@ impl TieringWorker {
         for id in plan.deletions {
             self.delete(tp, id).await?;
         }
-        let Some(segment) = plan.upload else { return self.record_definition(tp).await.map(|()| false) };
+        let Some(segment) = plan.segment_to_upload else { return self.record_definition(tp).await.map(|()| false) };
         self.upload_segment(tp, partition, local, segment).await
     }
 
@@ -281,11 +279,11 @@ impl TieringWorker {
         let rate_limit =
             self.config_u64("remote.log.manager.copy.max.bytes.per.second") / MAX_CONCURRENT_PARTITIONS as u64;
         let put = self.remote_logs.store.upload_segment((tp, &copy), &LogFile(files.log), &indexes, rate_limit).await;
-        if let Err(err) = put {
+        if let Err(e) = put {
             // The partial upload's objects are deleted now or in a later pass.
             return Err(match self.delete(tp, copy.id).await {
-                Ok(()) => err.to_string().into(),
-                Err(also) => format!("{err}; deleting the segment's objects also failed: {also}").into(),
+                Ok(()) => e.to_string().into(),
+                Err(also) => format!("{e}; deleting the segment's objects also failed: {also}").into(),
             });
         }
         let (id, state) = (copy.id, SegmentState::CopyFinished);
@@ -299,7 +297,7 @@ impl TieringWorker {
         self.write(tp, &[finished], self.unrecorded_definition(tp).as_deref()).await?;
         if !self.remote_logs.is_uploaded(tp, id) {
             // The deletion is already recorded, so these objects would otherwise remain forever.
-            self.remote_logs.store.delete(tp, &copy).await.map_err(|err| err.to_string())?;
+            self.remote_logs.store.delete(tp, &copy).await.map_err(|e| e.to_string())?;
             return Err("another node abandoned this segment upload while it was in progress".into());
         }
         let metrics = &self.manager.context.metrics.tiered_storage;

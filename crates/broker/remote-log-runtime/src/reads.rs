@@ -208,7 +208,7 @@ impl RemoteLogManager {
         let upper = copies[0].segment.end();
         let mut found = Vec::new();
         for copied in copies {
-            if self.reader.aborted(copied, offset, upper, &mut found).await.map_err(|err| storage_error(&err))? {
+            if self.reader.aborted(copied, offset, upper, &mut found).await.map_err(|e| storage_error(&e))? {
                 return Ok(found);
             }
         }

@@ -9,9 +9,9 @@
 use super::Key;
 use super::leader_tasks::TieringWorker;
 use crate::error::TieringError;
-use config::RestoreOrigin;
+use config::RestoreSource;
 use partition::partition::Partition;
-use remote_log::layout::reference_metadata;
+use remote_log::layout::custom_metadata_referencing;
 use remote_log::{DeletionState, Event, RemoteSegment, SegmentState, TopicDefinition, TopicIdPartition};
 
 const TOPIC: i8 = 2;
@@ -44,7 +44,7 @@ impl TieringWorker {
                     // deleted with the rest of the old topic.
                     continue;
                 }
-                let segment_ref = reference_metadata(&old, &copy);
+                let segment_ref = custom_metadata_referencing(&old, &copy);
                 let (broker, updated_at) = (self.manager.context.node_id, self.manager.context.clock.wall());
                 let custom_metadata = Some(segment_ref.clone());
                 let state = SegmentState::CopyStarted;
@@ -73,7 +73,7 @@ impl TieringWorker {
         let image = self.manager.context.quorum.borrow_image();
         let topic = image.topics().by_id(tp.topic_id)?;
         let first = topic.partition(0)?;
-        let configs = image.configs(TOPIC, topic.name()).filter(|(name, _)| *name != RestoreOrigin::CONFIG);
+        let configs = image.configs(TOPIC, topic.name()).filter(|(name, _)| *name != RestoreSource::CONFIG);
         let now = TopicDefinition {
             partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
             // Replicas that are being added do not count twice.

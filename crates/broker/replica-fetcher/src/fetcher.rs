@@ -85,7 +85,7 @@ struct PartitionFetchState {
 }
 
 /// A partition's result in a fetch response that requires follow-up.
-enum Outcome {
+enum FetchOutcome {
     /// Records were appended. `contains_log_start` is set if the log start offset is inside their first batch, which only the
     /// checkpoint can record across a crash.
     Appended {
@@ -246,7 +246,7 @@ impl Fetcher {
         let request = self.request(to_fetch);
         let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + REQUEST_TIMEOUT;
         let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.mailbox));
-        let Ok(position) = peers.start_request(&address, &request, FETCH_VERSION, waits) else { return false };
+        let Ok(in_flight) = peers.start_request(&address, &request, FETCH_VERSION, waits) else { return false };
         if disk_sync::exceeds_unsynced_limit(
             self.unsynced_bytes,
             self.deps.manager.log_dirs.iter().map(|dir| &*dir.committer),
@@ -257,14 +257,14 @@ impl Fetcher {
         let has_more = line.wait(self.next_resume_time());
         let mut outcomes = Vec::new();
         let result = {
-            let take = |response: FetchResponse<'_>| self.process_response(&response, &mut outcomes);
-            let mut resp = std::pin::pin!(position.response(take));
+            let take = |process: FetchResponse<'_>| self.process_response(&process, &mut outcomes);
+            let mut response_future = std::pin::pin!(in_flight.response(take));
             tokio::select! {
                 biased;
-                result = &mut resp => result,
+                result = &mut response_future => result,
                 () = has_more => {
                     wake_delayed_fetch(&*peers, &address, &request.replica_state, waits);
-                    resp.await
+                    response_future.await
                 }
             }
         };
@@ -328,7 +328,7 @@ impl Fetcher {
     fn process_response(
         &mut self,
         response: &FetchResponse<'_>,
-        outcomes: &mut Vec<(Key, LeaderEpoch, Outcome)>,
+        outcomes: &mut Vec<(Key, LeaderEpoch, FetchOutcome)>,
     ) -> Result<(), ErrorCode> {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
@@ -361,22 +361,22 @@ impl Fetcher {
         partition: &Arc<Partition>,
         position: FetchPosition,
         data: &PartitionData<'_>,
-    ) -> Option<Outcome> {
+    ) -> Option<FetchOutcome> {
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
-            Some(ErrorCode::OffsetOutOfRange) => return Some(Outcome::OutOfRange),
-            Some(ErrorCode::OffsetMovedToTieredStorage) => return Some(Outcome::Tiered),
-            _ => return Some(Outcome::Failed),
+            Some(ErrorCode::OffsetOutOfRange) => return Some(FetchOutcome::OutOfRange),
+            Some(ErrorCode::OffsetMovedToTieredStorage) => return Some(FetchOutcome::Tiered),
+            _ => return Some(FetchOutcome::Failed),
         }
         let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
         let diverges_at = Some(Offset(data.diverging_epoch.end_offset)).filter(|end| end.0 >= 0);
         if diverges_at.unwrap_or(position.log_end) == log_start
             && self.has_unverifiable_prefix(key, partition, position, log_start)
         {
-            return Some(Outcome::UnverifiablePrefix(log_start));
+            return Some(FetchOutcome::UnverifiablePrefix(log_start));
         }
         if let Some(end) = diverges_at {
-            return Some(Outcome::Diverged(LeaderEpoch(data.diverging_epoch.epoch), end));
+            return Some(FetchOutcome::Diverged(LeaderEpoch(data.diverging_epoch.epoch), end));
         }
         let bytes: &[u8] = match &data.records {
             Records::Bytes(bytes) => bytes,
@@ -390,17 +390,17 @@ impl Fetcher {
             log_start,
             self.deps.context.clock.wall(),
         ) {
-            Ok(true) => Some(Outcome::Appended { bytes: bytes.len(), contains_log_start }),
-            Ok(false) => partition.has_pending_log_start().then_some(Outcome::LogStartAdvanced),
+            Ok(true) => Some(FetchOutcome::Appended { bytes: bytes.len(), contains_log_start }),
+            Ok(false) => partition.has_pending_log_start().then_some(FetchOutcome::LogStartAdvanced),
             Err(error) => {
                 log_fetch_error(partition, &error);
-                Some(Outcome::Failed)
+                Some(FetchOutcome::Failed)
             }
         }
     }
 
     /// Acts on the outcomes of a fetch: truncates logs, pauses partitions and checkpoints new log start offsets.
-    async fn handle_outcomes(&mut self, outcomes: Vec<(Key, LeaderEpoch, Outcome)>) {
+    async fn handle_outcomes(&mut self, outcomes: Vec<(Key, LeaderEpoch, FetchOutcome)>) {
         let mut starts = BTreeSet::new();
         for (key, epoch, outcome) in outcomes {
             let Some(partition) = self.partitions.get(&key).map(|followed| Arc::clone(&followed.partition)) else {
@@ -408,11 +408,11 @@ impl Fetcher {
             };
             self.changed.insert(key);
             let settled = match outcome {
-                Outcome::LogStartAdvanced => {
+                FetchOutcome::LogStartAdvanced => {
                     starts.insert(partition.dir());
                     continue;
                 }
-                Outcome::Appended { bytes, contains_log_start } => {
+                FetchOutcome::Appended { bytes, contains_log_start } => {
                     self.unsynced_bytes += bytes;
                     self.throttle(key, &partition, bytes);
                     if contains_log_start || partition.has_pending_log_start() {
@@ -420,11 +420,11 @@ impl Fetcher {
                     }
                     continue;
                 }
-                Outcome::Diverged(shared, end) => self.truncate_diverged(&partition, epoch, (shared, end)),
-                Outcome::UnverifiablePrefix(start) => self.truncate_fully_and_start_at(&partition, epoch, start),
-                Outcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
-                Outcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
-                Outcome::Failed => Err(None),
+                FetchOutcome::Diverged(shared, end) => self.truncate_diverged(&partition, epoch, (shared, end)),
+                FetchOutcome::UnverifiablePrefix(start) => self.truncate_fully_and_start_at(&partition, epoch, start),
+                FetchOutcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
+                FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
+                FetchOutcome::Failed => Err(None),
             };
             if let Err(error) = settled {
                 error.iter().for_each(|error| log_fetch_error(&partition, error));

@@ -15,6 +15,11 @@
 //! - Pending to no proposal: a newer partition epoch arrives from the controller, with the new leader and ISR.
 //! - Pending to no proposal: the controller rejects the proposal, and the ISR is unchanged.
 //!
+//! Invariants:
+//!
+//! - Only the controller changes the ISR. A follower whose removal is pending still counts for the high watermark.
+//! - A proposal that the controller may have applied stays pending until a newer partition epoch arrives.
+//!
 //! A node has ten thousand of these, mostly idle. A partition with one replica needs no additional allocation.
 
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};

@@ -94,7 +94,7 @@ impl From<partition_log::DiskError> for StartError {
 /// A running node.
 pub struct Node {
     broker: Arc<Broker>,
-    bound_addr: Vec<(String, SocketAddr)>,
+    bound_addrs: Vec<(String, SocketAddr)>,
     monitored: Arc<MonitoredNode>,
     metrics_server: Option<http_server::Service>,
     shutdown_trigger: Option<ShutdownTrigger>,
@@ -134,7 +134,7 @@ impl Node {
         monitored.broker.get_or_init(|| Arc::clone(&broker));
         let mut node = Node {
             broker,
-            bound_addr: addresses.into_iter().map(|(listener, address)| (listener.name, address)).collect(),
+            bound_addrs: addresses.into_iter().map(|(listener, address)| (listener.name, address)).collect(),
             monitored,
             metrics_server,
             shutdown_trigger: None,
@@ -187,7 +187,7 @@ impl Node {
     pub fn bound_addr(&self) -> SocketAddr {
         let is_client =
             |name: &str| self.broker.context.config.listener(name).is_some_and(|listener| !listener.is_controller);
-        let found = self.bound_addr.iter().find(|(name, _)| is_client(name)).or(self.bound_addr.first());
+        let found = self.bound_addrs.iter().find(|(name, _)| is_client(name)).or(self.bound_addrs.first());
         found.expect("a node should have a listener").1
     }
 
@@ -205,7 +205,7 @@ impl Node {
     /// Returns the handle that the supervisor of this node's services needs.
     #[must_use]
     pub fn service_host(&self) -> ServiceHost {
-        ServiceHost { broker: Arc::clone(&self.broker), bound_addrs: self.bound_addr.clone() }
+        ServiceHost { broker: Arc::clone(&self.broker), bound_addrs: self.bound_addrs.clone() }
     }
 
     /// Adds a service process to this node's health report and metrics.
@@ -407,7 +407,7 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
         // A log that still needs crash recovery, because it could not be opened, must not be marked as cleanly closed.
         if is_clean
             && !handle.is_offline()
-            && handle.write_ahead.check().is_ok()
+            && handle.wal.check().is_ok()
             && !broker.replica_manager.partitions.has_unrecovered(at)
         {
             for name in [checkpoint_name::RECOVERY_POINT, checkpoint_name::HIGH_WATERMARK, checkpoint_name::LOG_START] {
@@ -423,7 +423,7 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
 /// and is removed.
 fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), partition_log::DiskError> {
     flush_logs(&broker.replica_manager, at, true)?;
-    handle.write_ahead.remove()
+    handle.wal.remove()
 }
 
 fn join(thread: JoinHandle<()>) {

@@ -35,7 +35,7 @@ static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::Co
 /// A real disk that counts its calls.
 #[derive(Debug, Default)]
 struct CountingDisk {
-    calls: Arc<AtomicU64>,
+    call_count: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -73,11 +73,11 @@ impl DiskWrapper for CountingDisk {
         &REAL_DISK
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        Ok(Arc::new(CountingFile { inner: REAL_DISK.open(path, mode)?, calls: Arc::clone(&self.calls) }))
+        self.call_count.fetch_add(1, Ordering::Relaxed);
+        Ok(Arc::new(CountingFile { inner: REAL_DISK.open(path, mode)?, calls: Arc::clone(&self.call_count) }))
     }
     fn file_len(&self, path: &Path) -> io::Result<u64> {
-        self.calls.fetch_add(1, Ordering::Relaxed);
+        self.call_count.fetch_add(1, Ordering::Relaxed);
         REAL_DISK.file_len(path)
     }
 }
@@ -88,7 +88,7 @@ const PARTITIONS: i32 = 3;
 struct Bench {
     node: SteppedNode,
     connection: SteppedConnection,
-    calls: Arc<AtomicU64>,
+    disk_calls: Arc<AtomicU64>,
     /// Dropped last, because the node writes to it until it stops.
     _dir: TempDir,
 }
@@ -122,11 +122,11 @@ impl Bench {
         properties.set("log.durability", durability);
         let config = NodeConfig::from_properties(&properties).expect("the configuration should be valid").config;
         let disk = CountingDisk::default();
-        let calls = Arc::clone(&disk.calls);
+        let disk_calls = Arc::clone(&disk.call_count);
         let environment = Environment { disk: Arc::new(disk), clock: Arc::new(clock), seed: 1, ..Environment::real() };
         let mut node = SteppedNode::start(config, &environment).expect("the node should start");
         let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-        let mut bench = Bench { node, connection, calls, _dir: dir };
+        let mut bench = Bench { node, connection, disk_calls, _dir: dir };
         let topic = CreatableTopic {
             name: "t".into(),
             num_partitions: PARTITIONS,
@@ -168,10 +168,13 @@ impl Bench {
     fn cost_per_request(&mut self, frame: &[u8]) -> (f64, f64) {
         const REQUESTS: u32 = 200;
         (0..50).for_each(|_| drop(self.process_frame(frame)));
-        let (allocations, calls) = (counting_allocator::thread_allocations(), self.calls.load(Ordering::Relaxed));
+        let (allocations, calls) = (counting_allocator::thread_allocations(), self.disk_calls.load(Ordering::Relaxed));
         (0..REQUESTS).for_each(|_| drop(self.process_frame(frame)));
         let each = |count: u64| count as f64 / f64::from(REQUESTS);
-        (each(counting_allocator::thread_allocations() - allocations), each(self.calls.load(Ordering::Relaxed) - calls))
+        (
+            each(counting_allocator::thread_allocations() - allocations),
+            each(self.disk_calls.load(Ordering::Relaxed) - calls),
+        )
     }
 }
 
@@ -254,7 +257,7 @@ async fn five_pipelined_small_batches_cost_one_write() {
     let mut bench = Bench::start("hot-path-pipeline", "fsync");
     let frame = produce(1, 9);
     drop(bench.process_frame(&frame));
-    let before = bench.calls.load(Ordering::Relaxed);
+    let before = bench.disk_calls.load(Ordering::Relaxed);
     let replies = [true, true, true, true, false].map(|is_followed| {
         bench.connection.set_pipelined(is_followed);
         bench.connection.send_frame(&frame)
@@ -268,7 +271,7 @@ async fn five_pipelined_small_batches_cost_one_write() {
             );
         }
     }
-    assert_eq!(bench.calls.load(Ordering::Relaxed) - before, 1);
+    assert_eq!(bench.disk_calls.load(Ordering::Relaxed) - before, 1);
 }
 
 /// The event loop and the committer contend for the partition's lock.

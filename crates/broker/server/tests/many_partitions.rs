@@ -153,7 +153,7 @@ impl DiskWrapper for CountingDisk {
 struct ManyPartitionsFixture {
     /// A relative path, so that the directory's depth does not affect the per-partition memory measured.
     dir: TempDir,
-    calls: Arc<DiskCallCounts>,
+    disk_calls: Arc<DiskCallCounts>,
     environment: Environment,
 }
 
@@ -162,9 +162,9 @@ impl ManyPartitionsFixture {
         let dir = TempDir::new_in(Path::new("."), name);
         node::format(&dir, &[]);
         let disk = CountingDisk::default();
-        let calls = Arc::clone(&disk.0);
+        let disk_calls = Arc::clone(&disk.0);
         let disk = Arc::new(FileLimitedDisk::new(Arc::new(disk), segments_open_max));
-        ManyPartitionsFixture { dir, calls, environment: Environment { disk, ..Environment::real() } }
+        ManyPartitionsFixture { dir, disk_calls, environment: Environment { disk, ..Environment::real() } }
     }
 
     fn start(&self) -> (SteppedNode, SteppedConnection) {
@@ -279,7 +279,7 @@ fn per_partition(count: impl Into<i64>) -> f64 {
 /// Returns the heap bytes per partition after creation and after a restart.
 fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     let wide = ManyPartitionsFixture::new(dir, 1 << 20);
-    let calls = Arc::clone(&wide.calls);
+    let calls = Arc::clone(&wide.disk_calls);
     let (mut node, mut connection) = wide.start();
     process_frame(&mut node, &mut connection, &create("narrow", 1));
     let before = (
@@ -321,7 +321,7 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
 fn check_open_files_are_bounded() {
     const SEGMENTS_OPEN: usize = 50;
     let wide = ManyPartitionsFixture::new("wide-written", SEGMENTS_OPEN);
-    let calls = Arc::clone(&wide.calls);
+    let calls = Arc::clone(&wide.disk_calls);
     let (mut node, mut connection) = wide.start();
     process_frame(&mut node, &mut connection, &create("wide", PARTITIONS));
     let produce = produce("wide", PARTITIONS);
@@ -363,11 +363,11 @@ fn check_create_and_delete_do_not_block_commits() {
         assert!(has_response(1) && !has_response(0), "Produce should complete before the metadata change is published");
         assert!(node.partitions().iter().any(|view| view.high_watermark.0 == round));
         assert_eq!(node.partitions().len(), partitions_before, "the committer should not create or delete partitions");
-        let syncs = wide.calls.syncs.load(Ordering::Relaxed);
+        let syncs = wide.disk_calls.syncs.load(Ordering::Relaxed);
         assert!(node.publish_metadata());
         check(
             "syncs for all partitions of a metadata change",
-            (wide.calls.syncs.load(Ordering::Relaxed) - syncs) as f64,
+            (wide.disk_calls.syncs.load(Ordering::Relaxed) - syncs) as f64,
             4.0,
         );
         assert_eq!(node.partitions().len(), 1 + partitions_after as usize);

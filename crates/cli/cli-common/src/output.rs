@@ -61,16 +61,16 @@ pub fn json(value: &Value) -> Result<(), Failure> {
 }
 
 /// Converts record bytes to JSON losslessly: UTF-8 as a string, and anything else as `{"hex": ".."}`.
-pub fn bytes_as_json(bytes: Option<&[u8]>) -> Value {
+pub fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::String(text.to_owned()),
-        Err(_) => hex_as_json(bytes),
+        Err(_) => hex_to_json(bytes),
     }
 }
 
 /// Converts binary data to `{"hex": ".."}`.
-pub fn hex_as_json(bytes: &[u8]) -> Value {
+pub fn hex_to_json(bytes: &[u8]) -> Value {
     json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()})
 }
 
@@ -99,7 +99,7 @@ pub fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
 pub struct Progress {
     label: &'static str,
     bar: ProgressBar,
-    started: Instant,
+    started_at: Instant,
     /// The number of records so far.
     pub records: u64,
     /// The total size of those records in bytes.
@@ -111,7 +111,7 @@ impl Progress {
     #[must_use]
     pub fn new(label: &'static str, is_visible: bool) -> Progress {
         let bar = if is_visible { ProgressBar::new_spinner() } else { ProgressBar::hidden() };
-        Progress { label, bar, started: Instant::now(), records: 0, bytes: 0 }
+        Progress { label, bar, started_at: Instant::now(), records: 0, bytes: 0 }
     }
 
     /// Counts a batch of records.
@@ -133,7 +133,7 @@ impl Progress {
 
     /// Returns the totals and rates so far.
     pub fn summary(&self) -> String {
-        let seconds = self.started.elapsed().as_secs_f64().max(1e-9);
+        let seconds = self.started_at.elapsed().as_secs_f64().max(1e-9);
         let per_second = |n: u64| (n as f64 / seconds) as u64;
         format!(
             "{} {} records, {} ({} records/s, {}/s)",
@@ -156,6 +156,13 @@ pub fn format_ranges(partitions: &[i32]) -> String {
         one => one.iter().map(i32::to_string).collect(),
     };
     ranges.map(range).collect::<Vec<_>>().join(",")
+}
+
+/// Formats a count with a regular English noun: `1 broker`, `3 brokers`.
+#[must_use]
+pub fn plural(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// Formats a number with thousands separators: `1234567` becomes `1,234,567`.

@@ -16,11 +16,11 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Runs `job` on a new single-threaded runtime.
 pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     // Without the box, the runtime would be compiled again for each future.
-    fn run<T>(job: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>>) -> Result<T, Failure> {
+    fn block_on_boxed<T>(job: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>>) -> Result<T, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(|error| Failure::msg(format!("failed to start the async runtime: {error}")))?.block_on(job)
     }
-    run(Box::pin(job))
+    block_on_boxed(Box::pin(job))
 }
 
 /// Runs a client command with the log level of its `-v` flags.

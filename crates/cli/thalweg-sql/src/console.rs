@@ -5,7 +5,7 @@
 use auth::{Credentials, Secret};
 use cli_common::output::{self, Failure};
 use cli_common::sql::{ConsoleCredentials, ConsoleStatement};
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::Client;
 use schema_registry::Users;
 use serde_json::{Value as Json, json};
@@ -42,9 +42,9 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
         Some(client) => client.clone(),
         None => schema_registry::connect(cluster.clone(), "thalweg-console").await,
     };
-    let catalog = Catalog::new(now_millis).with_schemas(Arc::new(BuiltInRegistry::new(cluster)));
+    let catalog = Catalog::new(now_ms).with_schemas(Arc::new(BuiltInRegistry::new(cluster)));
     match execute_statement(catalog, client, &request.statement).await {
-        Err(Error::InvalidStatement(rejected)) => Err(Failure::msg(rejected.with_source(&request.statement))),
+        Err(Error::InvalidStatement(invalid)) => Err(Failure::msg(invalid.with_source(&request.statement))),
         outcome => Ok(outcome?),
     }
 }
@@ -53,10 +53,10 @@ async fn execute_statement(catalog: Catalog, client: Client, statement: &str) ->
     let mut session = Session::new(client.clone(), catalog, TIMEOUTS);
     let message_error = |sentence: &str| Error::Other(sentence.to_owned());
     match session.execute(statement.trim()).await? {
-        StatementOutcome::Transient(answer) => {
-            write(&json!({"topics": answer.topics()}))?;
-            let mut rows = Rows::new(&answer.columns)?;
-            match session.run_query(&answer, &mut rows).await {
+        StatementOutcome::Transient(transient_query) => {
+            write(&json!({"topics": transient_query.topics()}))?;
+            let mut rows = Rows::new(&transient_query.columns)?;
+            match session.run_query(&transient_query, &mut rows).await {
                 Err(_) if rows.count >= ROWS_MAX => Ok(()),
                 result => result,
             }
@@ -86,7 +86,7 @@ async fn execute_statement(catalog: Catalog, client: Client, statement: &str) ->
         | StatementOutcome::ControlQuery { .. }
         | StatementOutcome::Persistent(_)
         | StatementOutcome::Insert(_)
-        | StatementOutcome::Expect(_)
+        | StatementOutcome::AssertRecord(_)
         | StatementOutcome::DeleteTopic(_)
         | StatementOutcome::Print { .. } => Err(message_error(
             "the console supports only SELECT, SHOW and DESCRIBE; use `thalweg sql` for other statements",

@@ -20,9 +20,9 @@ use telemetry::LogLevels;
 pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = Child::attach()?;
-    let access = child.launch.access.clone();
-    let node = Arc::new(Node { node_link: Arc::clone(&child.node), salt_seed: child.launch.salt_seed.clone() });
-    let state_dir = child.launch.settings.get("thalweg.sql.state.dir");
+    let access = child.launch_config.access.clone();
+    let node = Arc::new(Node { node_link: Arc::clone(&child.node), salt_seed: child.launch_config.salt_seed.clone() });
+    let state_dir = child.launch_config.settings.get("thalweg.sql.state.dir");
     let state_dir = state_dir.ok_or_else(|| Failure::msg("the node did not provide a state directory"))?;
     let authorizer = access.acts_for_users.then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
     let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer)?;

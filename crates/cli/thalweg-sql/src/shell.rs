@@ -7,7 +7,7 @@ use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
 use cli_common::signals::ShutdownSignals;
 use cli_common::sql::ShellArgs;
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::{Admin, Client};
 use http_server::{Limits, Listener, ListenerOptions};
 use prompt::{Prompt, PromptInput};
@@ -38,7 +38,7 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     let cluster = Cluster { bootstrap: connection.bootstrap()?, security: connection.security()? };
     let timeouts =
         QueryTimeouts { stall_timeout: connection.timeout(), push_idle_timeout: connection.explicit_timeout() };
-    let catalog = Catalog::new(now_millis).with_schemas(Arc::new(BuiltInRegistry::new(cluster.clone())));
+    let catalog = Catalog::new(now_ms).with_schemas(Arc::new(BuiltInRegistry::new(cluster.clone())));
     let mut session = Session::new(connection.connect().await?, catalog, timeouts);
     let settings = connection.settings()?;
     let config = |name: &str| settings.get(name).map(str::to_owned);
@@ -50,7 +50,7 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     let Some(mut queries) = shell.queries else { return outcome.map(drop) };
     if matches!(outcome, Ok(End::EndOfInput)) {
         // Persistent queries keep running until the process receives a shutdown signal.
-        let (mut endings, all_ended) = (ShutdownSignals::new()?, queries.wait_all_stopped());
+        let (mut endings, all_ended) = (ShutdownSignals::new()?, queries.wait_until_all_stopped());
         tokio::select! {
             () = endings.next() => {}
             () = all_ended => {}
@@ -148,7 +148,7 @@ impl Shell {
                     topics.map(|topic| vec![topic.name.clone(), topic.partitions.len().to_string()]).collect();
                 print_rows(format, &["Topic", "Partitions"], &rows)
             }
-            StatementOutcome::Transient(answer) => self.print_results(&self.session, &answer).await,
+            StatementOutcome::Transient(transient_query) => self.print_results(&self.session, &transient_query).await,
             StatementOutcome::Row { columns, row } => {
                 let mut rows = Rows::new(&columns, format);
                 sql_server::Sink::push(&mut rows, &row).map_err(rows::to_failure)?;
@@ -178,10 +178,10 @@ impl Shell {
                 output::print_line(self.queries.as_ref().ok_or_else(none)?.explain(&id)?)
             }
             StatementOutcome::Print { topic, from_beginning, limit } => {
-                let (session, answer) = self.session.plan_print(&topic, from_beginning, limit).await?;
-                self.print_results(&session, &answer).await
+                let (session, transient_query) = self.session.plan_print(&topic, from_beginning, limit).await?;
+                self.print_results(&session, &transient_query).await
             }
-            StatementOutcome::Expect(_) => Err(Failure::msg("ASSERT VALUES can only be used in SQL tests")),
+            StatementOutcome::AssertRecord(_) => Err(Failure::msg("ASSERT VALUES can only be used in SQL tests")),
         }
     }
 
@@ -196,7 +196,7 @@ impl Shell {
         self.started_queries += 1;
         let (name, topic) = (&query.into.name, &query.into.topic);
         let (id, application) =
-            (format!("{}_{name}_{}", query.kind, self.started_queries), format!("sql-{}", as_file_name(&query.id)));
+            (format!("{}_{name}_{}", query.kind, self.started_queries), format!("sql-{}", to_file_name(&query.id)));
         let message = format!("writing {name} to topic {topic} until this process exits");
         if let Some(queries) = &mut self.queries {
             queries.start(&id, &application, query, false).await;
@@ -226,12 +226,12 @@ async fn query_options(client: &Client, cluster: &Cluster) -> Result<StreamsOpti
     options.client.channel.security = cluster.security.clone();
     // Keep state per cluster, because another cluster may have topics with the same names.
     let id = client.refresh_all().await?.cluster_id.clone().unwrap_or_default();
-    options.state_dir = options.state_dir.join(as_file_name(&id));
+    options.state_dir = options.state_dir.join(to_file_name(&id));
     Ok(options)
 }
 
 /// Replaces characters that quoted identifiers allow but topic and directory names do not.
-fn as_file_name(name: &str) -> String {
+fn to_file_name(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).collect()
 }
 

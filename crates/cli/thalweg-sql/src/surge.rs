@@ -2,7 +2,7 @@
 //! `examples/surge` computes prices from them, and the terminal shows the prices as they change.
 
 use cli_common::output::{Failure, format_thousands, print_line};
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::{
     Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, PartitionRecords, Producer,
     ProducerOptions, ProducerRecord, Start,
@@ -54,7 +54,7 @@ pub(crate) async fn run(args: &SurgeArgs) -> Result<(), Failure> {
     let mut outcome = Ok(());
     let show = async {
         outcome = match once {
-            true => check_once(&client).await,
+            true => verify_ride_counts(&client).await,
             false => tokio::try_join!(produce_events(&client), watch_prices(&client)).map(drop),
         };
     };
@@ -102,23 +102,23 @@ async fn write(producer: &Producer, event: Event, timestamp_ms: i64) -> Result<(
 /// Produces the city's events in real time.
 async fn produce_events(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-    let mut city = City::new(now_millis().unsigned_abs(), DRIVER_COUNT);
+    let mut city = City::new(now_ms().unsigned_abs(), DRIVER_COUNT);
     let mut ticks = tokio::time::interval(PRODUCE_INTERVAL);
     loop {
         ticks.tick().await;
         for _ in 0..EVENTS {
-            write(&producer, city.next_event(), now_millis()).await?;
+            write(&producer, city.next_event(), now_ms()).await?;
         }
     }
 }
 
 /// Produces a fixed number of events and waits until the prices count each ride exactly once.
-async fn check_once(client: &Client) -> Result<(), Failure> {
+async fn verify_ride_counts(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     let (mut city, mut rides) = (City::new(1, DRIVER_COUNT), 0);
     // The cells in which rides start, and the final cell of each free driver.
     let (mut cells, mut free) = (BTreeSet::new(), BTreeMap::new());
-    let minute = now_millis() / 60_000 * 60_000;
+    let minute = now_ms() / 60_000 * 60_000;
     for number in 0..ONE_SHOT_EVENT_COUNT {
         let event = city.next_event();
         match &event {

@@ -1,7 +1,7 @@
 //! User-supplied positions in a partition: where to start consuming, how far to delete, or what to look up.
 
 use cli_common::output::Failure;
-use cli_common::time::{now_millis, parse_duration_millis, parse_millis};
+use cli_common::time::{now_ms, parse_duration_millis, parse_millis};
 use client::{Client, Isolation, Start};
 
 /// The accepted formats, for help and error messages.
@@ -42,7 +42,7 @@ pub(crate) fn position(text: &str) -> Result<Position, String> {
 
 /// Returns the timestamp `millis` ago, clamped to 0 because negative timestamps have special meanings to a broker.
 fn millis_ago(millis: i64) -> Start {
-    Start::Timestamp(now_millis().saturating_sub(millis).max(0))
+    Start::Timestamp(now_ms().saturating_sub(millis).max(0))
 }
 
 impl Position {

@@ -34,6 +34,25 @@ pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{HangingTransaction, ListedTransaction, TransactionDescription};
 
 /// Sends admin requests through a client.
+///
+/// # Examples
+///
+/// Create a topic unless it exists:
+///
+/// ```no_run
+/// use thalweg_client::{Admin, ErrorCode, NewTopic};
+///
+/// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let admin = Admin::new(client);
+/// let topic = NewTopic { name: "orders".into(), partitions: Some(3), ..Default::default() };
+/// match admin.create_topic(&topic, false).await {
+///     Ok(created) => println!("created {} partitions", created.partitions),
+///     Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => println!("the topic exists"),
+///     Err(error) => return Err(error.into()),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Admin {
     client: Client,

@@ -78,6 +78,43 @@ impl Drop for OwnedConnectionPool {
 }
 
 /// A client for one cluster. Cheap to clone.
+///
+/// # Examples
+///
+/// ```no_run
+/// use thalweg_client::{Client, ClientOptions};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let client = Client::connect("localhost:9092", ClientOptions::default()).await?;
+/// for broker in client.refresh_all().await?.brokers.values() {
+///     println!("broker {} is at {}", broker.id, broker.address());
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Connect with TLS and SASL, using Kafka's client configs:
+///
+/// ```no_run
+/// use thalweg_client::{Client, ClientOptions, ClientSecurity};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let config = std::collections::HashMap::from([
+///     ("security.protocol", "SASL_SSL"),
+///     ("ssl.truststore.type", "PEM"),
+///     ("ssl.truststore.location", "ca.pem"),
+///     ("sasl.mechanism", "SCRAM-SHA-256"),
+///     (
+///         "sasl.jaas.config",
+///         r#"org.apache.kafka.common.security.scram.ScramLoginModule required username="alice" password="secret";"#,
+///     ),
+/// ]);
+/// let mut options = ClientOptions::default();
+/// options.channel.security = ClientSecurity::read(&|name| config.get(name).map(|value| value.to_string()))?;
+/// let client = Client::connect("broker.example.com:9093", options).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,

@@ -141,6 +141,25 @@ struct Fetched {
 }
 
 /// A consumer with manual partition assignment.
+///
+/// # Examples
+///
+/// ```no_run
+/// use std::ops::ControlFlow;
+/// use thalweg_client::{Consumer, ConsumerOptions, Start};
+///
+/// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut consumer = Consumer::new(client, ConsumerOptions::default());
+/// consumer.assign("orders", 0, Start::Earliest).await?;
+/// for records in consumer.poll().await? {
+///     records.for_each(&mut |record| {
+///         println!("{}", String::from_utf8_lossy(record.value.unwrap_or_default()));
+///         ControlFlow::Continue(())
+///     })?;
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct Consumer {
     client: Client,
     pool: OwnedConnectionPool,
@@ -312,7 +331,7 @@ impl Consumer {
             let known = self.client.metadata().partition(&key.0, key.1).map_or(-1, |partition| partition.leader);
             // Boxed because this path is rare and its future is larger than everything else here.
             let leader = if known >= 0 { known } else { Box::pin(self.client.leader(&key.0, key.1)).await? };
-            if !self.accept_leader_epoch(&key) {
+            if !self.try_update_leader_epoch(&key) {
                 self.back_off_partitions([&key]);
             } else if !self.busy_nodes.contains(&leader) {
                 by_node.entry(leader).or_default().push(key);
@@ -326,7 +345,7 @@ impl Consumer {
 
     /// Records the leader epoch that the client's metadata has for a partition. Returns false if the consumer has
     /// already used a later one.
-    fn accept_leader_epoch(&mut self, key: &Key) -> bool {
+    fn try_update_leader_epoch(&mut self, key: &Key) -> bool {
         let metadata = self.client.metadata();
         let Some(assigned) = self.assigned.get_mut(key) else { return true };
         let (Some(topic), Some(partition)) = (metadata.topics.get(&*key.0), metadata.partition(&key.0, key.1)) else {
@@ -350,10 +369,10 @@ impl Consumer {
             requested.insert(key, assigned.state());
         }
         self.busy_nodes.insert(node);
-        if let Some(new_data) = self.join_shared_poll(node, &positions) {
+        if let Some(data_ready) = self.join_shared_poll(node, &positions) {
             self.in_flight.spawn(async move {
                 // Time out so that a lost notification cannot stall the consumer.
-                let _ = tokio::time::timeout(WAIT_MAX, new_data).await;
+                let _ = tokio::time::timeout(WAIT_MAX, data_ready).await;
                 Fetched { node, requested, ids: BTreeMap::new(), response: Ok(None) }
             });
             return;
@@ -386,7 +405,7 @@ impl Consumer {
         let register =
             || IdleWaitRegistration::register(&self.client, (node, self.options.isolation), positions.clone());
         let wait = self.idle_waits.entry(node).or_insert_with(register);
-        wait.is_in_flight().then(|| wait.new_data())
+        wait.is_in_flight().then(|| wait.wait_for_new_data())
     }
 
     /// Handles a fetch response: advances positions and queues the records.
@@ -463,8 +482,8 @@ impl Consumer {
         let fetched = records::Fetched { frame, key: &key, data, bytes, position };
         let records = PartitionRecords::new(&fetched, &self.options)?;
         assigned.position = records.next_offset();
-        let new_data = moved || assigned.position > position;
-        Ok(new_data.then_some(records))
+        let has_new_data = moved || assigned.position > position;
+        Ok(has_new_data.then_some(records))
     }
 
     async fn handle_error(&mut self, key: Key, code: i16, position: i64) -> Result<(), Error> {

@@ -21,8 +21,8 @@ impl Client {
     /// # Errors
     ///
     /// Returns COORDINATOR_NOT_AVAILABLE while there is no coordinator, as well as authorization and connection errors.
-    pub(crate) async fn coordinator(&self, of: CoordinatorKind, key: &str) -> Result<i32, Error> {
-        let (key_type, kind) = match of {
+    pub(crate) async fn coordinator(&self, coordinator_kind: CoordinatorKind, key: &str) -> Result<i32, Error> {
+        let (key_type, label) = match coordinator_kind {
             CoordinatorKind::Group => (0, "group"),
             CoordinatorKind::Transactions => (1, "transactional id"),
         };
@@ -41,7 +41,7 @@ impl Client {
             Some(found) => (found.error_code, found.error_message.as_deref(), found.node_id),
             None => (response.error_code, response.error_message.as_deref(), response.node_id),
         };
-        Error::check(format!("cannot find the coordinator of {kind} {key}"), code, message)?;
+        Error::check(format!("cannot find the coordinator of {label} {key}"), code, message)?;
         if !self.metadata().brokers.contains_key(&node) {
             self.refresh_metadata(Some(&[]), false).await?;
         }

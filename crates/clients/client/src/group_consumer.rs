@@ -53,6 +53,35 @@ pub enum GroupConsumerEvent {
 }
 
 /// A consumer that reads as a member of a group.
+///
+/// # Examples
+///
+/// Commit offsets after processing, so that each record is processed at least once:
+///
+/// ```no_run
+/// use std::collections::BTreeMap;
+/// use std::ops::ControlFlow;
+/// use thalweg_client::{GroupConsumer, GroupConsumerEvent, GroupConsumerOptions};
+///
+/// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let options = GroupConsumerOptions { group: "billing".into(), topics: vec!["orders".into()], ..Default::default() };
+/// let mut consumer = GroupConsumer::new(client, options);
+/// loop {
+///     let GroupConsumerEvent::Records(partitions) = consumer.poll().await? else { continue };
+///     let mut offsets = BTreeMap::new();
+///     for records in partitions {
+///         records.for_each(&mut |record| {
+///             println!("{}", String::from_utf8_lossy(record.value.unwrap_or_default()));
+///             ControlFlow::Continue(())
+///         })?;
+///         offsets.insert((records.topic.to_string(), records.partition), records.next_offset());
+///     }
+///     if let Err(error) = consumer.commit(&offsets).await {
+///         eprintln!("commit failed, so these records may be read again: {error}");
+///     }
+/// }
+/// # }
+/// ```
 pub struct GroupConsumer {
     client: Client,
     options: GroupConsumerOptions,

@@ -1,8 +1,32 @@
-//! Kafka producer, consumer and admin clients, used by the CLI, streams, SQL and the console.
+//! Kafka producer, consumer and admin clients for Tokio.
 //!
 //! The crate uses only the wire protocol and works with any Kafka cluster since 2.1. It negotiates a version for every
 //! request, finds leaders in a metadata cache, and retries errors that Kafka marks as retriable until a deadline. It
 //! does not depend on the server.
+//!
+//! Connect a [`Client`], then pass a clone of it to each of these types that you need:
+//!
+//! - [`Producer`] writes records, optionally in transactions.
+//! - [`Consumer`] reads the partitions that you assign to it.
+//! - [`GroupConsumer`] reads as a member of a consumer group.
+//! - [`ShareConsumer`] reads as a member of a share group and acknowledges individual records.
+//! - [`Admin`] manages topics, groups, configs, [ACLs](acl) and the cluster.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! use std::time::UNIX_EPOCH;
+//! use thalweg_client::{Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::connect("localhost:9092", ClientOptions::default()).await?;
+//! let producer = Producer::new(client, ProducerOptions::default()).await?;
+//! let timestamp_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
+//! let record = ProducerRecord { value: Some(b"hello"), timestamp_ms, ..Default::default() };
+//! producer.send("greetings", &record).await?.wait().await?;
+//! # Ok(())
+//! # }
+//! ```
 
 mod admin;
 mod client;
@@ -42,3 +66,17 @@ pub use producer::{
 };
 pub use share::{AcknowledgeType, ShareConsumer, ShareConsumerOptions, ShareRecords};
 pub use state_topic::{ReplayState, StateTopic, read_state, read_to_end};
+
+// Types of other crates that appear in this crate's API, so that you need only one dependency.
+pub use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, ResponseFrame};
+pub use protocol;
+pub use record::{Codec, Compression, Header, HeaderIter, RecordView};
+pub use types::{ConfigError, ErrorCode, Offset, Timestamp, Uuid};
+
+/// Access control list (ACL) types for [`Admin::create_acls`], [`Admin::acls`] and [`Admin::delete_acls`].
+pub mod acl {
+    pub use authorizer::{
+        Acl, Action, AuthorizationReason, AuthorizationResult, Authorizer, Filter, Operation, Pattern, PatternFilter,
+        Permission, Principal, Resource, ResourceType,
+    };
+}

@@ -106,7 +106,8 @@ pub struct ProducerRecord<'a> {
     pub value: Option<&'a [u8]>,
     /// The record headers.
     pub headers: &'a [Header<'a>],
-    /// The create time in milliseconds since the Unix epoch.
+    /// The create time in milliseconds since the Unix epoch. Always set it: the default is 0, not the current time, and
+    /// time-based retention treats such a record as expired.
     pub timestamp_ms: i64,
 }
 
@@ -177,6 +178,50 @@ struct ProducerShared {
 }
 
 /// A Kafka producer. Requires a Tokio runtime.
+///
+/// # Examples
+///
+/// Send a record and wait for the acknowledgment:
+///
+/// ```no_run
+/// use std::time::UNIX_EPOCH;
+/// use thalweg_client::{Producer, ProducerOptions, ProducerRecord};
+///
+/// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let producer = Producer::new(client, ProducerOptions::default()).await?;
+/// let timestamp_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
+/// let record = ProducerRecord { key: Some(b"alice"), value: Some(b"book"), timestamp_ms, ..Default::default() };
+/// let metadata = producer.send("orders", &record).await?.wait().await?;
+/// println!("partition {}, offset {}", metadata.partition, metadata.offset);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Write to two topics in one transaction:
+///
+/// ```no_run
+/// use std::time::{Duration, UNIX_EPOCH};
+/// use thalweg_client::{Producer, ProducerOptions, ProducerRecord, TransactionOptions};
+///
+/// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let transactional = Some(TransactionOptions { id: "checkout-1".into(), timeout: Duration::from_secs(60) });
+/// let producer = Producer::new(client, ProducerOptions { transactional, ..Default::default() }).await?;
+/// let timestamp_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
+/// let record = ProducerRecord { value: Some(b"book"), timestamp_ms, ..Default::default() };
+///
+/// producer.begin_transaction()?;
+/// let transaction = async {
+///     producer.send("orders", &record).await?;
+///     producer.send("invoices", &record).await?;
+///     producer.commit().await
+/// };
+/// if let Err(error) = transaction.await {
+///     eprintln!("aborting the transaction: {error}");
+///     producer.abort().await?;
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct Producer {
     client: Client,
     shared: Arc<ProducerShared>,
@@ -237,9 +282,9 @@ impl Producer {
             {
                 let mut accumulator = self.shared.accumulator.lock();
                 match accumulator.append(topic, record.partition, &record.record())? {
-                    accumulator::RecordAppendResult::Appended { delivery, wake_sender } => {
+                    accumulator::RecordAppendResult::Appended { delivery, should_wake_sender } => {
                         drop(accumulator);
-                        if wake_sender {
+                        if should_wake_sender {
                             self.shared.wake_sender.notify_one();
                         }
                         return Ok(delivery);

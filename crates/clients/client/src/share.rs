@@ -106,6 +106,28 @@ struct Fetched {
 }
 
 /// A consumer that reads as a member of a share group.
+///
+/// # Examples
+///
+/// ```no_run
+/// use std::ops::ControlFlow;
+/// use thalweg_client::{AcknowledgeType, ShareConsumer, ShareConsumerOptions};
+///
+/// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let options = ShareConsumerOptions { group: "workers".into(), topics: vec!["jobs".into()], ..Default::default() };
+/// let mut consumer = ShareConsumer::new(client, options);
+/// loop {
+///     for records in consumer.poll().await? {
+///         records.for_each(&mut |record, delivery_count| {
+///             println!("attempt {delivery_count}: {}", String::from_utf8_lossy(record.value.unwrap_or_default()));
+///             ControlFlow::Continue(())
+///         })?;
+///         consumer.acknowledge(&records, AcknowledgeType::Accepted);
+///     }
+///     consumer.commit().await?;
+/// }
+/// # }
+/// ```
 pub struct ShareConsumer {
     client: Client,
     pool: OwnedConnectionPool,
@@ -148,8 +170,8 @@ impl ShareConsumer {
         self.options.max_records = records;
     }
 
-    fn error_context(&self, context: &str) -> String {
-        format!("cannot {context} share group {}", self.options.group)
+    fn error_context(&self, action: &str) -> String {
+        format!("cannot {action} share group {}", self.options.group)
     }
 
     /// Waits for records. An empty result means that no broker currently has any for this member. Acknowledge all
@@ -172,8 +194,8 @@ impl ShareConsumer {
                 return Ok(Vec::new());
             }
             self.start_fetches().await?;
-            let backoff = self.sessions.values().filter_map(|session| session.retry_at).min();
-            let wake = self.next_heartbeat_at.min(backoff.unwrap_or(self.next_heartbeat_at));
+            let next_retry_at = self.sessions.values().filter_map(|session| session.retry_at).min();
+            let wake = self.next_heartbeat_at.min(next_retry_at.unwrap_or(self.next_heartbeat_at));
             tokio::select! {
                 Some(fetched) = self.in_flight.join_next(), if !self.in_flight.is_empty() => {
                     self.handle_response(flatten_join_result(fetched)?)?;
@@ -373,9 +395,9 @@ impl ShareConsumer {
         for node in nodes {
             let partitions = by_node.remove(&node).unwrap_or_default();
             let session = self.sessions.entry(node).or_default();
-            let backoff = session.retry_at.is_some_and(|at| at > now);
+            let is_backing_off = session.retry_at.is_some_and(|at| at > now);
             let is_over = partitions.is_empty() && session.partitions.is_empty() && session.pending_acks.is_empty();
-            if !session.has_in_flight && !session.is_idle && !backoff && !is_over {
+            if !session.has_in_flight && !session.is_idle && !is_backing_off && !is_over {
                 self.start_fetch(node, partitions);
             }
         }

@@ -53,7 +53,7 @@ pub(crate) struct Partition {
     pub(crate) aborted: Vec<AbortedTransaction>,
     pub(crate) is_leaderless: bool,
     /// How often the leader has changed. It alternates between brokers 1 and 2, which share one address.
-    pub(crate) leader_changes: i32,
+    pub(crate) leader_change_count: i32,
     /// The next expected sequence number, by producer ID and epoch.
     next_sequence: BTreeMap<(i64, i16), i32>,
 }
@@ -96,8 +96,8 @@ impl Broker {
             state.advertised_address.unwrap_or_else(|| self.address.borrow().expect("the broker should be listening"));
         let partition = |(index, partition): (usize, &Partition)| MetadataResponsePartition {
             partition_index: index as i32,
-            leader_id: if partition.is_leaderless { -1 } else { 1 + partition.leader_changes % 2 },
-            leader_epoch: partition.leader_changes,
+            leader_id: if partition.is_leaderless { -1 } else { 1 + partition.leader_change_count % 2 },
+            leader_epoch: partition.leader_change_count,
             replica_nodes: vec![1],
             isr_nodes: vec![1],
             ..MetadataResponsePartition::default()
@@ -108,7 +108,7 @@ impl Broker {
             port: i32::from(address.port()),
             ..MetadataResponseBroker::default()
         };
-        let has_second = state.partitions.iter().any(|partition| partition.leader_changes > 0);
+        let has_second = state.partitions.iter().any(|partition| partition.leader_change_count > 0);
         MetadataResponse {
             brokers: (1..=1 + i32::from(has_second)).map(broker).collect(),
             controller_id: 1,
@@ -245,14 +245,14 @@ impl Broker {
 
     fn list_offsets(&self, request: &ListOffsetsRequest<'_>) -> ListOffsetsResponse<'static> {
         let state = self.state.borrow();
-        let response = |requested: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
+        let to_response = |requested: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
             let partition = &state.partitions[requested.partition_index as usize];
             let offset = if requested.timestamp == -2 { partition.start } else { partition.end };
             ListOffsetsPartitionResponse { partition_index: requested.partition_index, offset, ..Default::default() }
         };
         let topic = |topic: &protocol::messages::list_offsets_request::ListOffsetsTopic<'_>| ListOffsetsTopicResponse {
             name: topic.name.to_string().into(),
-            partitions: topic.partitions.iter().map(response).collect(),
+            partitions: topic.partitions.iter().map(to_response).collect(),
             ..Default::default()
         };
         ListOffsetsResponse { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
@@ -398,8 +398,8 @@ pub(crate) async fn with_broker(
         *broker.address.borrow_mut() = Some(address);
         let (_trigger, shutdown) = network::ShutdownTrigger::new();
         let (acceptor, loops) = listener.split(1);
-        let signal = shutdown.clone();
-        tokio::task::spawn_local(async move { acceptor.run(signal).await.expect("accepts") });
+        let shutdown_signal = shutdown.clone();
+        tokio::task::spawn_local(async move { acceptor.run(shutdown_signal).await.expect("accepts") });
         for connection_loop in loops {
             tokio::task::spawn_local(connection_loop.run(Rc::new(BrokerService(Rc::clone(&broker))), shutdown.clone()));
         }

@@ -35,6 +35,24 @@ pub struct TestRecord {
 type Partition = (usize, PartitionId);
 
 /// Runs a topology on records supplied by a test.
+///
+/// # Examples
+///
+/// Check that state is restored after a restart:
+///
+/// ```
+/// use thalweg_streams_dsl::{TestDriver, Topology};
+///
+/// let topology = Topology::build("click-count", |builder| {
+///     builder.stream::<String, String>("clicks").group_by_key().count("counts").to_stream().to("totals");
+/// })?;
+/// let mut driver = TestDriver::new(&topology);
+/// driver.pipe_input::<String, String>("clicks", "alice", "/home", 0);
+/// driver.restart()?;
+/// driver.pipe_input::<String, String>("clicks", "alice", "/cart", 1);
+/// assert_eq!(driver.read::<String, i64>("totals"), [("alice".to_owned(), 1), ("alice".to_owned(), 2)]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct TestDriver {
     topology: Arc<Topology>,
     partitions: i32,

@@ -70,3 +70,6 @@ pub use store::{MemoryStore, Row, RowIter, StateStore, StoreChanges, overlay};
 pub use task::{GlobalStores, Task};
 pub use topology::{Store, Subtopology, Topology};
 pub use window::{EmitStrategy, JoinWindows, SessionWindows, SlidingWindows, TimeWindows, Windowed};
+
+// Types of other crates that appear in this crate's API, so that you need only one dependency.
+pub use types::{Offset, PartitionId, Timestamp};

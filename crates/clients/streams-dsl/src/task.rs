@@ -79,7 +79,7 @@ pub struct Task {
     output: Output,
     cache: Option<Cache>,
     dropped_records: u64,
-    committed_dropped: u64,
+    committed_dropped_records: u64,
 }
 
 impl Task {
@@ -109,7 +109,7 @@ impl Task {
             output: Output::default(),
             cache: None,
             dropped_records: 0,
-            committed_dropped: 0,
+            committed_dropped_records: 0,
         };
         for id in topology.nodes_of(subtopology) {
             for &store in &topology.nodes[id].stores {
@@ -286,14 +286,14 @@ impl Task {
             }
         }
         self.committed_clocks.clone_from(&self.clocks);
-        self.committed_dropped = self.dropped_records;
+        self.committed_dropped_records = self.dropped_records;
     }
 
     /// Discards all changes since the last commit.
     pub fn abort(&mut self) {
         self.stores.iter_mut().flatten().for_each(Rows::abort);
         self.clocks.clone_from(&self.committed_clocks);
-        self.dropped_records = self.committed_dropped;
+        self.dropped_records = self.committed_dropped_records;
         self.output.clear();
         self.cache.iter_mut().for_each(Cache::clear);
         self.create_operators();

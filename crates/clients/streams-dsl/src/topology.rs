@@ -234,7 +234,7 @@ impl Topology {
 fn resolve_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
     let sources =
         nodes.iter().filter_map(|node| if let Role::Source { topic, .. } = node.role { Some(topic) } else { None });
-    let index = |(name, extractor): (&String, &TimestampExtractor)| {
+    let to_indexed = |(name, extractor): (&String, &TimestampExtractor)| {
         let names = [name.clone(), pattern_topic_name(name)];
         let found =
             sources.clone().find(|&topic| !graph.topics[topic].internal && names.contains(&graph.topics[topic].name));
@@ -242,7 +242,7 @@ fn resolve_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, T
             || Invalid(format!("{name} has a timestamp extractor, but no stream or table reads it; check the name"));
         Ok((found.ok_or_else(unread)?, extractor.clone()))
     };
-    graph.extractors.iter().map(index).collect()
+    graph.extractors.iter().map(to_indexed).collect()
 }
 
 fn check_stores(graph: &Graph) -> Result<(), Invalid> {

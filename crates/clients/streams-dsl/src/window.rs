@@ -16,6 +16,29 @@ pub struct Windowed<K> {
 }
 
 /// Tumbling or hopping windows with a grace period.
+///
+/// # Examples
+///
+/// Count clicks per user and minute:
+///
+/// ```
+/// use std::time::Duration;
+/// use thalweg_streams_dsl::{TestDriver, TimeWindows, Topology};
+///
+/// let minute = Duration::from_secs(60);
+/// let topology = Topology::build("click-rate", |builder| {
+///     let clicks = builder.stream::<String, String>("clicks").group_by_key();
+///     clicks.windowed_by(TimeWindows::of_size(minute)).count("counts").to_stream().to("rates");
+/// })?;
+/// let mut driver = TestDriver::new(&topology);
+/// for millis in [1_000, 2_000, 61_000] {
+///     driver.pipe_input::<String, String>("clicks", "alice", "/home", millis);
+/// }
+/// let rates = driver.read_windowed::<String, i64>("rates", minute);
+/// let counts: Vec<_> = rates.iter().map(|(window, count)| (window.start.0, *count)).collect();
+/// assert_eq!(counts, [(0, 1), (0, 2), (60_000, 1)]);
+/// # Ok::<(), thalweg_streams_dsl::Invalid>(())
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeWindows {
     pub(crate) size_ms: i64,

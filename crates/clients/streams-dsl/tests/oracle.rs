@@ -55,7 +55,7 @@ fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usi
             differ.push(format!("{}: names\n{}\n{}", case["id"], expected["topology"], got["topology"]));
         }
         // A restart resets the count of dropped records.
-        if fault != InjectedFault::Restarts && expected["dropped"] != got["dropped"] {
+        if fault != InjectedFault::RestartAfterEachRecord && expected["dropped"] != got["dropped"] {
             differ
                 .push(format!("{}: dropped {} records, expected {}", case["id"], got["dropped"], expected["dropped"]));
         }
@@ -82,12 +82,12 @@ fn random_cases_match_kafka_streams() {
 
 #[test]
 fn aborted_transactions_do_not_change_results() {
-    check_cases(CASES, EXPECTED, InjectedFault::Aborts);
-    check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::Aborts);
+    check_cases(CASES, EXPECTED, InjectedFault::AbortFirstAttempt);
+    check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::AbortFirstAttempt);
 }
 
 #[test]
 fn restoring_stores_from_changelogs_does_not_change_results() {
-    check_cases(CASES, EXPECTED, InjectedFault::Restarts);
-    check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::Restarts);
+    check_cases(CASES, EXPECTED, InjectedFault::RestartAfterEachRecord);
+    check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::RestartAfterEachRecord);
 }

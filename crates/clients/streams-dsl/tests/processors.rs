@@ -31,7 +31,7 @@ impl Processor<String, String> for NumberingProcessor {
     }
 }
 
-fn run_numbering(has_store: bool, inject_fault: impl Fn(&mut TestDriver)) -> Vec<i64> {
+fn run_numbering_processor(has_store: bool, inject_fault: impl Fn(&mut TestDriver)) -> Vec<i64> {
     let define = |builder: &StreamsBuilder| {
         let store = has_store.then(|| builder.key_value_store::<String, i64>("numbers"));
         let names: &[&str] = if has_store { &["numbers"] } else { &[] };
@@ -48,13 +48,19 @@ fn run_numbering(has_store: bool, inject_fault: impl Fn(&mut TestDriver)) -> Vec
 
 #[test]
 fn store_state_survives_aborts_and_restarts() {
-    assert_eq!(run_numbering(true, TestDriver::abort_first_attempts), [1, 2, 3]);
-    assert_eq!(run_numbering(true, |driver| driver.restart().expect("the changelog should decode")), [1, 2, 3]);
+    assert_eq!(run_numbering_processor(true, TestDriver::abort_first_attempts), [1, 2, 3]);
+    assert_eq!(
+        run_numbering_processor(true, |driver| driver.restart().expect("the changelog should decode")),
+        [1, 2, 3]
+    );
 }
 
 #[test]
 fn field_state_is_lost_on_abort_and_restart() {
-    assert_eq!(run_numbering(false, |_| ()), [1, 2, 3]);
-    assert_eq!(run_numbering(false, TestDriver::abort_first_attempts), [1, 1, 1]);
-    assert_eq!(run_numbering(false, |driver| driver.restart().expect("the changelog should decode")), [1, 1, 1]);
+    assert_eq!(run_numbering_processor(false, |_| ()), [1, 2, 3]);
+    assert_eq!(run_numbering_processor(false, TestDriver::abort_first_attempts), [1, 1, 1]);
+    assert_eq!(
+        run_numbering_processor(false, |driver| driver.restart().expect("the changelog should decode")),
+        [1, 1, 1]
+    );
 }

@@ -139,7 +139,7 @@ pub(crate) struct ActiveTask {
     /// The end offset of each changelog at the last commit.
     pub(crate) changelog_end_offsets: BTreeMap<usize, Offset>,
     /// The last record sent to each changelog since the last commit.
-    pub(crate) last_changelog_sends: BTreeMap<usize, Delivery>,
+    pub(crate) last_changelog_deliveries: BTreeMap<usize, Delivery>,
     /// Whether the task has processed anything since the last commit.
     pub(crate) is_dirty: bool,
     /// Records that could not be decoded or processed and have not been handled yet.
@@ -151,14 +151,14 @@ pub(crate) struct ActiveTask {
 impl ActiveTask {
     pub(crate) fn new(id: TaskId, task: Task, inputs: Vec<InputPartition>) -> ActiveTask {
         let changelog_end_offsets = task.changelog_offsets().collect();
-        let (queue, last_changelog_sends) = (PartitionGroup::default(), BTreeMap::new());
+        let (queue, last_changelog_deliveries) = (PartitionGroup::default(), BTreeMap::new());
         ActiveTask {
             id,
             task,
             inputs,
             queue,
             changelog_end_offsets,
-            last_changelog_sends,
+            last_changelog_deliveries,
             is_dirty: false,
             dead_letters: Vec::new(),
             last_processed: None,
@@ -254,7 +254,7 @@ impl ActiveTask {
 
     /// Commits the local state after a successful commit on the cluster.
     pub(crate) fn commit_local_state(&mut self) {
-        for (changelog, delivery) in std::mem::take(&mut self.last_changelog_sends) {
+        for (changelog, delivery) in std::mem::take(&mut self.last_changelog_deliveries) {
             // The broker returns no offset for a duplicate batch. The store then replays those records after a restart,
             // which is harmless.
             if let Some((Ok(at), _)) =

@@ -22,6 +22,23 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// Runs a topology. Processes with the same application ID share the work.
+///
+/// # Examples
+///
+/// ```no_run
+/// use thalweg_streams::dsl::StreamsBuilder;
+/// use thalweg_streams::{App, StreamsOptions};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// fn errors_only(builder: &StreamsBuilder) {
+///     builder.stream::<String, String>("logs").filter(|_, line| line.contains("ERROR")).to("errors");
+/// }
+///
+/// let options = StreamsOptions { threads: 2, ..StreamsOptions::with_bootstrap("localhost:9092") };
+/// App::new("error-filter", errors_only, options)?.run().await?;
+/// # Ok(())
+/// # }
+/// ```
 pub struct App {
     application: String,
     topology: Arc<Topology>,
@@ -140,25 +157,27 @@ impl App {
         let topics: Vec<&str> =
             (0..topology.topics().len()).filter(is_topic).map(|at| &*topology.topics()[at]).collect();
         let known = client.refresh_topics(&topics).await?;
-        let resolved = ResolvedTopology::new(&topology, |topic| {
+        let resolved_topology = ResolvedTopology::new(&topology, |topic| {
             known.topics.get(topic).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
         })?;
-        let sources = resolved.subtopology_by_source.keys().filter(|topic| !topology.is_internal(**topic));
+        let sources = resolved_topology.subtopology_by_source.keys().filter(|topic| !topology.is_internal(**topic));
         let inherited = known.replication_factor(sources.map(|topic| &*topology.topics()[*topic]));
         let replication_factor = self.options.replication_factor.or(inherited);
         let options = StreamsOptions { replication_factor, ..self.options.clone() };
         Ok(AppShared {
             application: self.application.clone(),
-            internal: topics::ensure_topics(&Admin::new(client.clone()), &known, &resolved.internal, &options).await?,
-            globals: GlobalTables::open(client, &topology, &resolved, &state.stores, options.isolation()).await?,
+            internal: topics::ensure_topics(&Admin::new(client.clone()), &known, &resolved_topology.internal, &options)
+                .await?,
+            globals: GlobalTables::open(client, &topology, &resolved_topology, &state.stores, options.isolation())
+                .await?,
             topology,
-            resolved,
+            resolved_topology,
             stores: state.stores.clone(),
             running_tasks: Mutex::default(),
             remote_queries: options.serve_remote_queries.then(RemoteQueryChannel::new),
             options,
             counters: self.handle.counters.clone(),
-            is_paused: self.handle.is_paused(),
+            paused_rx: self.handle.subscribe_paused(),
             state_dir: state.state_dir.clone(),
         })
     }

@@ -27,7 +27,7 @@ pub(crate) struct TaskAssignor {
     /// The sub-topologies with state.
     stateful_subtopologies: BTreeSet<usize>,
     /// The number of standby replicas per stateful task.
-    standbys: usize,
+    num_standby_replicas: usize,
     subscription: SubscriptionInfo,
 }
 
@@ -42,7 +42,7 @@ impl TaskAssignor {
     pub(crate) fn new(
         layout: &ResolvedTopology,
         names: &[Arc<str>],
-        standbys: usize,
+        num_standby_replicas: usize,
         subscription: SubscriptionInfo,
     ) -> TaskAssignor {
         let with_tasks = layout.subtopologies.iter().enumerate().filter(|(_, subtopology)| !subtopology.is_global);
@@ -52,7 +52,12 @@ impl TaskAssignor {
         let topics = |(id, subtopology): (usize, &streams_dsl::Subtopology)| {
             (id, subtopology.sources.iter().map(|&topic| names[topic].clone()).collect())
         };
-        TaskAssignor { source_topics: with_tasks.map(topics).collect(), stateful_subtopologies, standbys, subscription }
+        TaskAssignor {
+            source_topics: with_tasks.map(topics).collect(),
+            stateful_subtopologies,
+            num_standby_replicas,
+            subscription,
+        }
     }
 
     fn tasks(&self, counts: &BTreeMap<String, i32>) -> Vec<TaskId> {
@@ -73,7 +78,7 @@ struct Member<'m> {
     id: &'m str,
     subscription: SubscriptionInfo,
     tasks: Vec<TaskId>,
-    standbys: Vec<TaskId>,
+    standby_tasks: Vec<TaskId>,
 }
 
 impl Assignor for TaskAssignor {
@@ -96,7 +101,7 @@ impl Assignor for TaskAssignor {
         let tasks = self.tasks(counts);
         let mut shared = share(members.collect(), &tasks);
         for task in tasks.iter().filter(|task| self.stateful_subtopologies.contains(&task.subtopology)) {
-            assign_standbys(&mut shared, *task, self.standbys);
+            assign_standbys(&mut shared, *task, self.num_standby_replicas);
         }
         let assignment = |member: Member<'_>| {
             let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
@@ -105,7 +110,7 @@ impl Assignor for TaskAssignor {
                 let read = topics.iter().filter(|topic| counts.get(&***topic).is_some_and(|count| partition < *count));
                 read.for_each(|topic| partitions.entry(topic.to_string()).or_default().push(partition));
             }
-            let standbys = member.standbys.into_iter().map(|task| (task, 0)).collect();
+            let standbys = member.standby_tasks.into_iter().map(|task| (task, 0)).collect();
             let user_data = write(&SubscriptionInfo { process: Uuid::ZERO, stored: standbys });
             (member.id.to_owned(), Assignment { partitions, user_data })
         };
@@ -115,12 +120,12 @@ impl Assignor for TaskAssignor {
 
 impl<'m> Member<'m> {
     fn new(id: &'m str, subscription: SubscriptionInfo) -> Member<'m> {
-        Member { id, subscription, tasks: Vec::new(), standbys: Vec::new() }
+        Member { id, subscription, tasks: Vec::new(), standby_tasks: Vec::new() }
     }
 }
 
 /// Decodes the standby tasks from an assignment's user data.
-pub(crate) fn standbys(user_data: &[u8]) -> BTreeSet<TaskId> {
+pub(crate) fn decode_standby_tasks(user_data: &[u8]) -> BTreeSet<TaskId> {
     read(user_data).stored.into_keys().collect()
 }
 
@@ -160,14 +165,14 @@ fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> 
 /// Assigns a task's standby replicas to other processes, preferring the most up-to-date state and then the fewest
 /// standbys.
 fn assign_standbys(members: &mut [Member<'_>], task: TaskId, standbys: usize) {
-    let has = |member: &Member<'_>| member.tasks.contains(&task) || member.standbys.contains(&task);
+    let has = |member: &Member<'_>| member.tasks.contains(&task) || member.standby_tasks.contains(&task);
     for _ in 0..standbys {
         let used_processes: BTreeSet<Uuid> =
             members.iter().filter(|member| has(member)).map(|member| member.subscription.process).collect();
         let others = members.iter_mut().filter(|member| !used_processes.contains(&member.subscription.process));
         let stored = |member: &Member<'_>| Reverse(member.subscription.stored.get(&task).copied());
-        let Some(member) = others.min_by_key(|member| (stored(member), member.standbys.len())) else { return };
-        member.standbys.push(task);
+        let Some(member) = others.min_by_key(|member| (stored(member), member.standby_tasks.len())) else { return };
+        member.standby_tasks.push(task);
     }
 }
 
@@ -233,8 +238,8 @@ mod tests {
     fn task_counts_differ_by_at_most_one() {
         for (count, members) in [(1, 3), (4, 3), (7, 3), (9, 4)] {
             let all: Vec<(i32, i64)> = (0..count).map(|partition| (partition, 1)).collect();
-            let held = (0..members).map(|id| member("m", if id == 0 { &all } else { &[] })).collect();
-            let lengths: Vec<usize> = assigned_partitions(held, count).iter().map(Vec::len).collect();
+            let previous = (0..members).map(|id| member("m", if id == 0 { &all } else { &[] })).collect();
+            let lengths: Vec<usize> = assigned_partitions(previous, count).iter().map(Vec::len).collect();
             let (most, least) = (lengths.iter().max().copied(), lengths.iter().min().copied());
             assert!(most <= least.map(|least| least + 1), "{lengths:?}");
             assert_eq!(lengths.iter().sum::<usize>(), count as usize);
@@ -248,9 +253,9 @@ mod tests {
             share(vec![member("a", &[]), member("a", &[]), member("b", &[]), member("c", &[(0, 5)])], &[]);
         members[0].tasks = tasks(1);
         assign_standbys(&mut members, tasks(1)[0], 1);
-        assert_eq!(members.iter().map(|member| member.standbys.len()).collect::<Vec<_>>(), [0, 0, 0, 1]);
+        assert_eq!(members.iter().map(|member| member.standby_tasks.len()).collect::<Vec<_>>(), [0, 0, 0, 1]);
         assign_standbys(&mut members, tasks(1)[0], 5);
-        assert_eq!(members.iter().map(|member| member.standbys.len()).collect::<Vec<_>>(), [0, 0, 1, 1]);
+        assert_eq!(members.iter().map(|member| member.standby_tasks.len()).collect::<Vec<_>>(), [0, 0, 1, 1]);
     }
 
     #[test]

@@ -9,6 +9,30 @@
 //!
 //! A running application uses no randomness, so a simulation is determined by its seed. For this reason every
 //! `select!`, including those in the client, is `biased`.
+//!
+//! # Examples
+//!
+//! Define a topology with the [`dsl`] module and run it. To test it without a broker, use [`dsl::TestDriver`].
+//!
+//! ```no_run
+//! use thalweg_streams::dsl::StreamsBuilder;
+//! use thalweg_streams::{App, StreamsOptions};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! fn word_count(builder: &StreamsBuilder) {
+//!     builder
+//!         .stream::<String, String>("lines")
+//!         .flat_map_values(|_, line| line.split_whitespace().map(str::to_lowercase).collect::<Vec<_>>())
+//!         .group_by(|_, word| word.clone())
+//!         .count("counts")
+//!         .to_stream()
+//!         .to("words");
+//! }
+//!
+//! App::new("word-count", word_count, StreamsOptions::with_bootstrap("localhost:9092"))?.run().await?;
+//! # Ok(())
+//! # }
+//! ```
 
 mod active_task;
 mod app;
@@ -43,3 +67,7 @@ pub use streams_dsl as dsl;
 pub use table_replica::{TableReplica, TableRow};
 pub use task_id::TaskId;
 pub use worker::handle::Handle;
+
+// Types of other crates that appear in this crate's API, so that you need only one dependency.
+pub use client;
+pub use config::Properties;

@@ -95,7 +95,7 @@ pub struct StreamsOptions {
     /// (`processing.exception.handler`). The record's state changes are rolled back. With [`ProcessingGuarantee::AtLeastOnce`],
     /// results and changes sent since the last commit remain and are produced again, as after a crash.
     pub failed: ErrorPolicy,
-    /// `store.questions.enable`: whether instances serve each other's [`crate::Handle::query`] queries.
+    /// `store.queries.enable`: whether instances serve each other's [`crate::Handle::query`] queries.
     pub serve_remote_queries: bool,
     /// `num.standby.replicas`: how many other processes keep a replica of each task's state for immediate failover.
     pub standby_replicas: usize,
@@ -277,7 +277,7 @@ impl StreamsOptions {
                     }
                 }
             }
-            "store.questions.enable" => {
+            "store.queries.enable" => {
                 self.serve_remote_queries = value.parse().map_err(|_| invalid("true or false"))?
             }
             // Security settings are parsed together elsewhere.

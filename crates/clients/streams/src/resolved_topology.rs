@@ -21,9 +21,9 @@ pub(crate) struct InternalTopic {
 
 impl InternalTopic {
     /// Returns the topic's configs with the user's overrides applied.
-    pub(crate) fn configs_with_overrides(&self, provided: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    pub(crate) fn configs_with_overrides(&self, overrides: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let defaults = self.configs.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
-        defaults.chain(provided.clone()).collect()
+        defaults.chain(overrides.clone()).collect()
     }
 }
 
@@ -188,12 +188,12 @@ impl PartitionCounts {
 
     /// Enforces co-partitioning of joined topics. Internal topics adopt the partition count of the user's topics.
     fn level(&mut self, topology: &Topology, together: &[usize]) -> Result<(), Error> {
-        let (ours, provided): (Vec<usize>, Vec<usize>) =
+        let (ours, external): (Vec<usize>, Vec<usize>) =
             together.iter().partition(|&&topic| topology.is_internal(topic));
-        let numbers: BTreeSet<i32> = provided.iter().map(|topic| self.0[topic]).collect();
+        let numbers: BTreeSet<i32> = external.iter().map(|topic| self.0[topic]).collect();
         if numbers.len() > 1 {
             let each = |topic: &usize| format!("{} has {}", topology.topics()[*topic], self.0[topic]);
-            let each: Vec<String> = provided.iter().map(each).collect();
+            let each: Vec<String> = external.iter().map(each).collect();
             return Err(Error::Invalid(format!(
                 "joined topics must have the same number of partitions, but {}; call `repartition()` before the join",
                 each.join(", ")

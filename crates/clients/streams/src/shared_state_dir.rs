@@ -40,7 +40,7 @@ impl SharedStateDir {
     ///
     /// Fails on a disk error.
     pub fn delete_state(&self, application: &str) -> Result<(), Error> {
-        self.files.delete_with_prefix(&prefix(application))
+        self.files.delete_stores_with_prefix(&prefix(application))
     }
 
     pub(crate) fn state_dir(&self) -> Arc<StateDir> {

@@ -62,7 +62,7 @@ const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct AppShared {
     pub(crate) application: String,
     pub(crate) topology: Arc<Topology>,
-    pub(crate) resolved: ResolvedTopology,
+    pub(crate) resolved_topology: ResolvedTopology,
     pub(crate) options: StreamsOptions,
     pub(crate) stores: Arc<Stores>,
     pub(crate) globals: GlobalTables,
@@ -73,7 +73,7 @@ pub(crate) struct AppShared {
     /// `None` unless [`StreamsOptions::serve_remote_queries`] is set.
     pub(crate) remote_queries: Option<RemoteQueryChannel>,
     pub(crate) counters: Arc<Counters>,
-    pub(crate) is_paused: watch::Receiver<bool>,
+    pub(crate) paused_rx: watch::Receiver<bool>,
     /// The state directory, which identifies this process across restarts.
     pub(crate) state_dir: Arc<StateDir>,
 }
@@ -88,7 +88,7 @@ impl AppShared {
     fn assignor(&self) -> Result<Box<TaskAssignor>, Error> {
         let subscription = SubscriptionInfo { process: self.state_dir.process(), stored: self.stores.stored()? };
         Ok(Box::new(TaskAssignor::new(
-            &self.resolved,
+            &self.resolved_topology,
             self.topology.topics(),
             self.options.standby_replicas,
             subscription,
@@ -129,7 +129,7 @@ pub(crate) struct Worker {
     /// The dead-letter topics known to exist.
     dead_letter_topics: BTreeSet<String>,
     failures: FailureTracker,
-    is_paused: watch::Receiver<bool>,
+    paused_rx: watch::Receiver<bool>,
     committed_at: Option<Instant>,
     purged_at: Instant,
     flushed_at: Instant,
@@ -158,7 +158,7 @@ impl Worker {
             is_producer_broken: false,
             dead_letter_topics: BTreeSet::new(),
             failures: FailureTracker::new(&shared.options.failed),
-            is_paused: shared.is_paused.clone(),
+            paused_rx: shared.paused_rx.clone(),
             committed_at: None,
             purged_at: Instant::now(),
             flushed_at: Instant::now(),
@@ -240,12 +240,12 @@ impl Worker {
                 return Ok(ExitReason::Rebalance);
             }
             self.flush_stores_if_due();
-            if *self.is_paused.borrow_and_update() {
+            if *self.paused_rx.borrow_and_update() {
                 Box::pin(self.commit()).await?;
                 tokio::select! {
                     biased;
                     () = wait_for_stop(stop) => return Ok(ExitReason::Stopped),
-                    _ = self.is_paused.changed() => {}
+                    _ = self.paused_rx.changed() => {}
                     () = self.membership.sleep_until_due(self.membership.next_heartbeat_at()) => {}
                 }
                 continue;
@@ -283,7 +283,7 @@ impl Worker {
     }
 
     fn queue(&mut self, polled: Vec<PartitionRecords>) -> Result<(), Error> {
-        let layout = &self.shared.resolved;
+        let layout = &self.shared.resolved_topology;
         for records in polled {
             let topic = layout.topic_indexes[&records.topic];
             let id = TaskId { subtopology: layout.subtopology_by_source[&topic], partition: records.partition };
@@ -358,9 +358,9 @@ impl Worker {
         let inputs: usize = self.tasks.values().map(|task| task.inputs.len()).sum();
         let bytes_max = self.shared.options.memory().input_buffer_bytes() / inputs.max(1);
         for task in self.tasks.values_mut() {
-            let (partition, is_held_up) = (task.id.partition, !task.is_processable());
+            let (partition, is_blocked) = (task.id.partition, !task.is_processable());
             for input in &mut task.inputs {
-                let is_full = is_held_up
+                let is_full = is_blocked
                     && (input.buffered_records() > MAX_BUFFERED_RECORDS || input.buffered_bytes() > bytes_max);
                 if is_full != input.is_paused {
                     self.consumer.set_paused(&input.name, partition, is_full);

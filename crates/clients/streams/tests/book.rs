@@ -15,7 +15,7 @@ fn streams_chapter_matches_example_programs() {
         "the guide's word count program differs from the example"
     );
     let surge = read("examples/surge/src/lib.rs");
-    let topology = surge.split_once("/// The topology.\n").and_then(|(_, rest)| rest.split_once("\n}\n"));
+    let topology = surge.split_once("pub fn build_topology").and_then(|(_, rest)| rest.split_once("\n}\n"));
     let (topology, _) = topology.expect("the topology function should be found");
     assert!(chapter.contains(topology), "the guide's surge pricing program differs from the source");
 }

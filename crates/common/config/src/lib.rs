@@ -38,7 +38,7 @@ pub use properties::Properties;
 pub use providers::{ProviderError, ProviderSources, check_resolved, resolve_placeholders};
 pub use row::{ConfigSupport, ConfigType, Row, Update};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
-pub use tiered_storage::{RestoreOrigin, TieredStorageConfig, validate_tiered_storage};
+pub use tiered_storage::{RestoreSource, TieredStorageConfig, validate_tiered_storage};
 pub use topic_config::{CompressionType, Durability, RemoteLogConfig, TopicConfig, validate_topic};
 pub use validators::parse_client_patterns;
 pub use validators::{consumer_assignor_names, duration_ms};

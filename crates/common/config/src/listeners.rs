@@ -176,9 +176,9 @@ fn build_listeners(
         if listeners.iter().any(|known| known.name == name) {
             errors.push(format!("listener {name} is defined twice"));
         }
-        let advertised_match =
+        let advertised_endpoint =
             advertised.iter().find(|(other, _)| *other == name).map(|(_, endpoint)| endpoint.clone());
-        let advertised = advertised_match.unwrap_or_else(|| bind.clone());
+        let advertised = advertised_endpoint.unwrap_or_else(|| bind.clone());
         listeners.push(Listener { name, bind, advertised, protocol, is_controller });
     }
     listeners
@@ -254,11 +254,9 @@ fn check_inter_broker(
         (None, Some(protocol)) => ("security.inter.broker.protocol", protocol.to_ascii_uppercase()),
         (None, None) => return,
     };
-    let advertised_match =
+    let is_advertised =
         |listener: &Listener| advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name);
-    if !listeners
-        .iter()
-        .any(|listener| listener.name == expected && !listener.is_controller && advertised_match(listener))
+    if !listeners.iter().any(|listener| listener.name == expected && !listener.is_controller && is_advertised(listener))
     {
         errors.push(format!("{config} is {expected}, which is not a broker listener in advertised.listeners"));
     }

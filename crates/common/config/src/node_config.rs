@@ -177,19 +177,19 @@ impl NodeConfig {
         &self,
         dynamic: impl Iterator<Item = (&'a str, &'a str)>,
     ) -> Result<NodeConfig, Vec<String>> {
-        let (mut config, mut specific) = (self.clone(), Properties::default());
+        let (mut config, mut listener_props) = (self.clone(), Properties::default());
         for (name, value) in dynamic {
             providers::check_resolved(name, value).map_err(|error| vec![error.to_string()])?;
             if listener_configs::has_prefix(name) {
-                specific.set(name, value);
+                listener_props.set(name, value);
             } else if name.starts_with("ssl.") || name.starts_with("sasl.") {
                 config.set.insert(name.to_owned(), value.trim().to_owned());
             }
         }
         let mut errors = Vec::new();
         let values = Values { set: &config.set };
-        let specific = listener_configs::read(&specific, &self.listeners, &values, &mut errors);
-        config.listener_configs.extend(specific);
+        let listener_props = listener_configs::read(&listener_props, &self.listeners, &values, &mut errors);
+        config.listener_configs.extend(listener_props);
         exposure::check(&values, &self.listeners, &config.listener_configs, &mut errors);
         if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
@@ -197,15 +197,15 @@ impl NodeConfig {
     /// Returns a config for a listener: its own value, or else the node-wide value, or else the default.
     #[must_use]
     pub fn listener_value(&self, listener: &str, name: &str) -> Option<&str> {
-        let specific = self.listener_configs.get(&lookup_key(listener, name));
-        specific.map(String::as_str).or_else(|| self.value(name))
+        let listener_value = self.listener_configs.get(&lookup_key(listener, name));
+        listener_value.map(String::as_str).or_else(|| self.value(name))
     }
 
     /// Returns a config for a listener's SASL mechanism: its own value, or else the listener's.
     #[must_use]
     pub fn mechanism_value(&self, listener: &str, mechanism: &str, name: &str) -> Option<&str> {
-        let specific = self.listener_configs.get(&lookup_key(&format!("{listener}.{mechanism}"), name));
-        specific.map(String::as_str).or_else(|| self.listener_value(listener, name))
+        let mechanism_value = self.listener_configs.get(&lookup_key(&format!("{listener}.{mechanism}"), name));
+        mechanism_value.map(String::as_str).or_else(|| self.listener_value(listener, name))
     }
 
     /// Returns the TLS and SASL configs of a listener under their plain names, as a client of it would set them. With a
@@ -277,7 +277,7 @@ fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &m
 
 fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<String>> {
     let mut errors = Vec::new();
-    let roles = roles(values, &mut errors);
+    let roles = parse_roles(values, &mut errors);
     let node_id = node_id(values, &mut errors);
     let listeners = listeners(values, roles, &mut errors);
     let listener_configs = listener_configs::read(properties, &listeners, values, &mut errors);
@@ -300,7 +300,8 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
     }
     errors.extend(voter_role_conflict(roles, node_id, &quorum_voters));
     group_bounds::check(&|name| values.get_or_default(name)?.parse().ok(), &mut errors);
-    let (has_authorizer, reads_by_rack) = (has_authorizer(values, &mut errors), rack_aware_fetch(values, &mut errors));
+    let (has_authorizer, reads_by_rack) =
+        (has_authorizer(values, &mut errors), is_rack_aware_fetch(values, &mut errors));
     if !errors.is_empty() {
         return Err(errors);
     }
@@ -366,7 +367,7 @@ fn has_authorizer(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
 }
 
 /// Returns whether consumers are directed to a replica in their own rack.
-fn rack_aware_fetch(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
+fn is_rack_aware_fetch(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
     const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     const LEADER: &str = "org.apache.kafka.common.replica.LeaderSelector";
     match values.get_explicit("replica.selector.class") {
@@ -412,7 +413,7 @@ fn voter_role_conflict(roles: ProcessRoles, node_id: i32, voters: &[QuorumVoter]
     }
 }
 
-fn roles(values: &Values<'_>, errors: &mut Vec<String>) -> ProcessRoles {
+fn parse_roles(values: &Values<'_>, errors: &mut Vec<String>) -> ProcessRoles {
     let named: Vec<_> = list_items(values.get_explicit("process.roles").unwrap_or_default()).collect();
     let roles = ProcessRoles { broker: named.contains(&"broker"), controller: named.contains(&"controller") };
     if named.is_empty() {

@@ -25,7 +25,7 @@ pub struct TieredStorageConfig {
 
 /// The deleted topic that a new topic restores (`thalweg.remote.log.restore.source`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RestoreOrigin {
+pub struct RestoreSource {
     /// The deleted topic's ID.
     pub topic_id: Uuid,
     /// The first leader epoch of the new topic. It exceeds all epochs of the old topic's records, because epochs in a
@@ -33,33 +33,33 @@ pub struct RestoreOrigin {
     pub leader_epoch: LeaderEpoch,
 }
 
-impl RestoreOrigin {
+impl RestoreSource {
     /// The name of the topic config.
     pub const CONFIG: &str = "thalweg.remote.log.restore.source";
     /// Upper bound for the first epoch, which leaves room for future leader changes.
     const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
 }
 
-impl fmt::Display for RestoreOrigin {
+impl fmt::Display for RestoreSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}", self.topic_id, self.leader_epoch)
     }
 }
 
-impl FromStr for RestoreOrigin {
+impl FromStr for RestoreSource {
     type Err = ConfigError;
 
-    fn from_str(text: &str) -> Result<RestoreOrigin, ConfigError> {
+    fn from_str(text: &str) -> Result<RestoreSource, ConfigError> {
         let parts = text.trim().split_once('@');
         let read = parts.and_then(|(id, epoch)| Some((id.parse().ok()?, epoch.parse::<i32>().ok()?)));
         match read {
-            Some((topic_id, epoch)) if (1..=RestoreOrigin::LEADER_EPOCH_MAX).contains(&epoch) => {
-                Ok(RestoreOrigin { topic_id, leader_epoch: LeaderEpoch(epoch) })
+            Some((topic_id, epoch)) if (1..=RestoreSource::LEADER_EPOCH_MAX).contains(&epoch) => {
+                Ok(RestoreSource { topic_id, leader_epoch: LeaderEpoch(epoch) })
             }
             _ => Err(format!(
                 "Invalid value {text} for configuration {}: expected a topic ID and a leader epoch, as set by \
                  `thalweg topic undelete`",
-                RestoreOrigin::CONFIG
+                RestoreSource::CONFIG
             )
             .into()),
         }
@@ -130,12 +130,12 @@ pub fn validate_tiered_storage(
     };
     let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
     let origin = |configs: &BTreeMap<String, String>| {
-        configs.get(RestoreOrigin::CONFIG).filter(|text| !text.is_empty()).cloned()
+        configs.get(RestoreSource::CONFIG).filter(|text| !text.is_empty()).cloned()
     };
     if let Some(new) = origin(topic).filter(|new| origin(before).as_ref() != Some(new)) {
-        new.parse::<RestoreOrigin>()?;
+        new.parse::<RestoreSource>()?;
         if !is_true(&text("remote.storage.enable")) {
-            return Err(format!("{} requires remote.storage.enable=true", RestoreOrigin::CONFIG).into());
+            return Err(format!("{} requires remote.storage.enable=true", RestoreSource::CONFIG).into());
         }
     }
     if !is_true(&text("remote.storage.enable")) {
@@ -189,7 +189,7 @@ const DISABLE_WITHOUT_DELETE_ERROR: &str = "It is invalid to disable remote stor
 
 #[cfg(test)]
 mod tests {
-    use super::{RestoreOrigin, TieredStorageConfig, read, validate_tiered_storage};
+    use super::{RestoreSource, TieredStorageConfig, read, validate_tiered_storage};
     use crate::Properties;
     use std::collections::BTreeMap;
 
@@ -236,9 +236,9 @@ mod tests {
     }
 
     #[test]
-    fn origin_config_is_parsed_and_validated() {
+    fn restore_source_config_is_parsed_and_validated() {
         let origin = "V2O6cluBQ3O7mtvnDqhu_g@7";
-        assert_eq!(origin.parse::<RestoreOrigin>().unwrap().to_string(), origin);
+        assert_eq!(origin.parse::<RestoreSource>().unwrap().to_string(), origin);
         let with = |value: &str| format!("remote.storage.enable=true thalweg.remote.log.restore.source={value}");
         assert_eq!(check("", &with(origin)), Ok(()));
         for invalid in

@@ -4,7 +4,7 @@
 use crate::list::list_items;
 use crate::synonyms::node_synonyms;
 use crate::values::to_topic_config_unit;
-use crate::{RestoreOrigin, topic_row};
+use crate::{RestoreSource, topic_row};
 use std::collections::BTreeMap;
 use types::ConfigError;
 
@@ -100,7 +100,7 @@ pub struct RemoteLogConfig {
     /// remote.copy.lag.bytes; -1 for never.
     pub copy_lag_bytes: i64,
     /// `thalweg.remote.log.restore.source`: the deleted topic that this one restores.
-    pub restore_origin: Option<RestoreOrigin>,
+    pub restore_source: Option<RestoreSource>,
 }
 
 impl TopicConfig {
@@ -191,14 +191,14 @@ impl Source<'_> {
         };
         let local_retention_ms = or("local.retention.ms", -2, self.get_i64("retention.ms")?)?;
         let local_retention_bytes = or("local.retention.bytes", -2, self.get_i64("retention.bytes")?)?;
-        let origin = self.get_string(RestoreOrigin::CONFIG);
+        let origin = self.get_string(RestoreSource::CONFIG);
         Ok(RemoteLogConfig {
             local_retention_ms,
             local_retention_bytes,
             copy_enabled: !self.get_bool("remote.log.copy.disable"),
             copy_lag_ms: or("remote.copy.lag.ms", -1, local_retention_ms)?,
             copy_lag_bytes: or("remote.copy.lag.bytes", -1, local_retention_bytes)?,
-            restore_origin: (!origin.is_empty()).then(|| origin.parse()).transpose()?,
+            restore_source: (!origin.is_empty()).then(|| origin.parse()).transpose()?,
         })
     }
 

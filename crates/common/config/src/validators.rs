@@ -89,9 +89,9 @@ pub fn duration_ms(text: &str) -> Option<i64> {
         else {
             continue;
         };
-        let (whole_value, fraction) = number.split_once('.').unwrap_or((&number, ""));
+        let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
         let thousandths: String = fraction.chars().chain("000".chars()).take(3).collect();
-        total = total.saturating_add(whole_value.parse::<i64>().ok()?.saturating_mul(ms));
+        total = total.saturating_add(whole.parse::<i64>().ok()?.saturating_mul(ms));
         total = total.saturating_add(thousandths.parse::<i64>().ok()? * ms / 1_000);
         rest = after;
     }
@@ -127,8 +127,8 @@ pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, 
                 KEYS.join(", ")
             ));
         };
-        let whole_value = format!("^(?:{})$", expression.trim());
-        let built = RegexBuilder::new(&whole_value).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
+        let anchored = format!("^(?:{})$", expression.trim());
+        let built = RegexBuilder::new(&anchored).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
         built.map(|regex| (key, regex)).map_err(|_| format!("the pattern for {key} is not a valid regular expression"))
     };
     if list_items(value).count() > MAX_PATTERNS {

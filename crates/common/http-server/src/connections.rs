@@ -113,7 +113,7 @@ impl Connection {
     }
 
     /// Makes a busy connection count as idle, or as busy again.
-    pub(crate) fn set_paused(&self, is_paused: bool) {
+    pub(crate) fn set_awaiting_body(&self, is_paused: bool) {
         self.0.is_awaiting_body.set(is_paused);
     }
 

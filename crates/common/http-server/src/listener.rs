@@ -130,7 +130,7 @@ impl Listener {
 
     /// Runs `serve` in a task for each connection, and aborts the tasks that miss a deadline. Returns only if the
     /// socket cannot be used. Must run inside a `LocalSet`.
-    pub async fn accept_all<F>(self, serve: impl Fn(Stream) -> F) -> io::Error
+    pub async fn accept_loop<F>(self, serve: impl Fn(Stream) -> F) -> io::Error
     where
         F: Future<Output = io::Result<()>> + 'static,
     {

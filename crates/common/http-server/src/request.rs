@@ -160,9 +160,9 @@ impl Request {
         if self.body.is_end_stream() {
             return Ok(Bytes::new());
         }
-        self.connection.set_paused(!self.is_authenticated);
+        self.connection.set_awaiting_body(!self.is_authenticated);
         let body = self.collect_body().await;
-        self.connection.set_paused(false);
+        self.connection.set_awaiting_body(false);
         body
     }
 

@@ -58,7 +58,7 @@ pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
         server.serve(&mut stream, connection).await.map_err(io::Error::other)?;
         tokio::time::timeout(CLOSE_LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await?.map(drop)
     };
-    listener.accept_all(move |stream| serve_client.clone()(stream)).await
+    listener.accept_loop(move |stream| serve_client.clone()(stream)).await
 }
 
 /// Serves one local client over any transport, such as a buffer in a fuzz target.

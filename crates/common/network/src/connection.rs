@@ -63,7 +63,7 @@ enum End {
     /// Closed by the peer, the network or our own shutdown. Nothing is logged.
     Normal,
     /// Closed for a reason that is logged for the operator.
-    WithReason(String),
+    Abnormal(String),
 }
 
 /// A response's slot in request order.
@@ -84,7 +84,7 @@ struct FrameTimeBudget {
 
 impl FrameTimeBudget {
     /// Returns whether another frame may be handled in this turn.
-    fn admits_frame(&mut self) -> bool {
+    fn can_handle_frame(&mut self) -> bool {
         if self.frames > 0 && !self.is_exhausted {
             let now = Instant::now();
             self.is_exhausted = now - *self.started_at.get_or_insert(now) > FRAME_TIME_BEFORE_YIELD;
@@ -154,7 +154,7 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
     let end = std::future::poll_fn(|cx| {
         // A task keeps its waker, so one poll suffices until shutdown starts. This matters because each poll takes a
         // lock shared by all connections. A poll without coop budget does not register the waker.
-        let may_end = !is_registered || connection.resources.shutdown.has_unseen_start();
+        let may_end = !is_registered || connection.resources.shutdown.is_newly_started();
         is_registered = is_registered || tokio::task::coop::has_budget_remaining();
         if may_end && !ending_seen && ending.as_mut().poll(cx).is_ready() {
             ending_seen = true;
@@ -168,7 +168,7 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
         }
     })
     .await;
-    if let End::WithReason(reason) = end {
+    if let End::Abnormal(reason) = end {
         connection.log_close(&reason);
     }
     std::future::poll_fn(|cx| {
@@ -235,7 +235,7 @@ impl<S: Service> Connection<S> {
                     self.last_active = Instant::now();
                     (progress, should_yield) = (true, should_yield || ends_slice);
                 }
-                Err(reason) => return Poll::Ready(reason.map_or(End::Normal, End::WithReason)),
+                Err(reason) => return Poll::Ready(reason.map_or(End::Normal, End::Abnormal)),
             }
             if self.output.is_empty() && !self.transport.has_buffered_output() {
                 match self.replies.front() {
@@ -259,7 +259,7 @@ impl<S: Service> Connection<S> {
 
     fn take_close_reason(&mut self) -> End {
         match self.replies.pop_front() {
-            Some(ResponseSlot::Close(reason)) => End::WithReason(reason),
+            Some(ResponseSlot::Close(reason)) => End::Abnormal(reason),
             _ => End::Normal,
         }
     }
@@ -327,7 +327,7 @@ impl<S: Service> Connection<S> {
         let mut moved = false;
         while self.can_accept_frames()
             && !self.is_muted(cx)
-            && (self.input.is_drained() || self.time_budget.admits_frame())
+            && (self.input.is_drained() || self.time_budget.can_handle_frame())
         {
             let frame = match self.input.next_frame() {
                 Ok(Some(frame)) => frame,
@@ -357,7 +357,7 @@ impl<S: Service> Connection<S> {
                 Poll::Ready(None) => self.enqueue(ResponseSlot::Close("a response was abandoned".to_owned())),
                 Poll::Pending => self.enqueue(ResponseSlot::Waiting(pending)),
             },
-            Reply::BlockingReply(undecided) => {
+            Reply::Blocking(undecided) => {
                 self.blocking_reply = Some(undecided);
                 self.poll_blocking_reply(cx);
             }
@@ -430,9 +430,9 @@ impl<S: Service> Connection<S> {
     /// response that the service is still preparing keeps it open.
     fn poll_idle(&mut self, cx: &mut Context<'_>, mut idle: Pin<&mut Sleep>) -> Poll<End> {
         let idle_max = self.resources.options.idle_max;
-        let held = self.memory_hold_deadline();
-        if held.is_some_and(|held| idle_max.is_none() || held < idle.deadline()) {
-            idle.as_mut().reset(held.unwrap_or_else(Instant::now));
+        let hold_deadline = self.memory_hold_deadline();
+        if hold_deadline.is_some_and(|hold_deadline| idle_max.is_none() || hold_deadline < idle.deadline()) {
+            idle.as_mut().reset(hold_deadline.unwrap_or_else(Instant::now));
         } else if idle_max.is_none() {
             return Poll::Pending;
         }
@@ -440,16 +440,17 @@ impl<S: Service> Connection<S> {
             let now = Instant::now();
             if let Some(reason) = self.slow_close_reason(now) {
                 self.resources.options.observer.slow_request_closed();
-                return Poll::Ready(End::WithReason(reason.to_owned()));
+                return Poll::Ready(End::Abnormal(reason.to_owned()));
             }
             // Check again later, since others may start waiting for memory.
-            let held = self.memory_hold_deadline().map(|held| held.max(now + CONTENDED_GRACE_PERIOD));
+            let hold_deadline =
+                self.memory_hold_deadline().map(|hold_deadline| hold_deadline.max(now + CONTENDED_GRACE_PERIOD));
             let deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
             if deadline.is_some_and(|deadline| deadline <= now) {
                 tracing::debug!(connection = self.cx.peer.id, "closed idle connection");
                 return Poll::Ready(End::Normal);
             }
-            let Some(next) = held.into_iter().chain(deadline).min() else { return Poll::Pending };
+            let Some(next) = hold_deadline.into_iter().chain(deadline).min() else { return Poll::Pending };
             idle.as_mut().reset(next);
         }
         Poll::Pending

@@ -33,8 +33,8 @@ pub use outbound::channel::{
 };
 pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex};
 pub use outbound::peers::{
-    Address, PeerError, PeerExited, PeerRequest, PeerTransport, PendingResponse, ResponseCallback, SocketPeerTransport,
-    WatchGuard,
+    Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, PendingResponse, ResponseCallback,
+    SocketPeerTransport, WatchGuard,
 };
 pub use quotas::{ConnectionQuotas, QuotaLimits};
 pub use request_memory::RequestMemory;

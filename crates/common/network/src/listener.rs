@@ -143,7 +143,7 @@ impl ReservedSocket {
 struct AcceptedConnection {
     stream: std::net::TcpStream,
     peer: Peer,
-    slot: ConnectionPermit,
+    permit: ConnectionPermit,
 }
 
 /// Accepts the connections of one listener.
@@ -217,7 +217,7 @@ impl Acceptor {
 
     async fn dispatch(&self, stream: TcpStream, remote: SocketAddr, loop_index: usize) -> io::Result<()> {
         let remote = to_canonical_addr(remote);
-        let Some(slot) = self.options.quotas.admit(remote).await else {
+        let Some(permit) = self.options.quotas.admit(remote).await else {
             self.options.observer.connection_refused(&self.options.name);
             self.warn_rate_limited(&format!(
                 "closed a connection from {remote}: its address has reached max.connections.per.ip or exceeded its \
@@ -246,7 +246,7 @@ impl Acceptor {
         let peer = Peer { id: next_connection_id(), remote, local, listener, certificate: None };
         let target = &self.loops[loop_index % self.loops.len()];
         target
-            .send(AcceptedConnection { stream, peer, slot })
+            .send(AcceptedConnection { stream, peer, permit })
             .await
             .map_err(|_| io::Error::other("the connection loop has stopped"))
     }
@@ -320,7 +320,7 @@ impl ConnectionLoop {
             log: Arc::clone(&self.log),
             shutdown: shutdown.clone(),
         };
-        let open = ConnectionGuard::new(&self.options, accepted.slot);
+        let open = ConnectionGuard::new(&self.options, accepted.permit);
         tasks.spawn_local(async move {
             let _open = open;
             let Some(tls) = wiring.options.tls.clone() else {
@@ -374,13 +374,13 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
 /// Keeps a connection in the connection counts until its task ends for any reason.
 struct ConnectionGuard {
     options: Arc<ListenerOptions>,
-    _slot: ConnectionPermit,
+    _permit: ConnectionPermit,
 }
 
 impl ConnectionGuard {
     fn new(options: &Arc<ListenerOptions>, slot: ConnectionPermit) -> Self {
         options.observer.connection_opened(&options.name);
-        Self { options: Arc::clone(options), _slot: slot }
+        Self { options: Arc::clone(options), _permit: slot }
     }
 }
 

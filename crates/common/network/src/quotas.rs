@@ -42,7 +42,7 @@ impl Default for QuotaLimits {
             per_ip_overrides: BTreeMap::new(),
             creation_rate_max: f64::INFINITY,
             creation_rates: Table::default(),
-            window: Window { samples: 11, sample_ms: 1_000 },
+            window: Window { num_samples: 11, sample_ms: 1_000 },
         }
     }
 }

@@ -135,7 +135,7 @@ pub enum Reply {
     Deferred(Pending),
     /// The reply is not known yet, and the connection's later frames depend on it: none is handled until it resolves.
     /// It must resolve quickly.
-    BlockingReply(BlockingReply),
+    Blocking(BlockingReply),
     /// The request has no reply (Produce with acks=0).
     NoResponse,
     /// The response is ready, and the connection closes after it. The reason is logged.
@@ -149,7 +149,7 @@ impl fmt::Debug for Reply {
         match self {
             Reply::Ready(outgoing) => f.debug_tuple("Now").field(outgoing).finish(),
             Reply::Deferred(_) => f.write_str("Later"),
-            Reply::BlockingReply(_) => f.write_str("Undecided"),
+            Reply::Blocking(_) => f.write_str("Undecided"),
             Reply::NoResponse => f.write_str("Nothing"),
             Reply::RespondAndClose(outgoing, reason) => f.debug_tuple("Last").field(outgoing).field(reason).finish(),
             Reply::Close(reason) => f.debug_tuple("Close").field(reason).finish(),
@@ -189,8 +189,8 @@ impl OutgoingResponse {
 
     /// Returns the number of bytes that the response keeps in this process's memory.
     pub(crate) fn bytes_in_memory(&self) -> usize {
-        let held = self.files.iter().filter(|splice| splice.file.bytes_in_memory(splice.position).is_some());
-        self.bytes.len() + held.map(|splice| splice.len).sum::<usize>()
+        let in_memory = self.files.iter().filter(|splice| splice.file.bytes_in_memory(splice.position).is_some());
+        self.bytes.len() + in_memory.map(|splice| splice.len).sum::<usize>()
     }
 
     /// Returns the size on the wire, in bytes.
@@ -250,7 +250,7 @@ pub trait SendFile: fmt::Debug + Send + Sync {
     }
 
     /// Hints that a range loaded into memory is no longer needed there.
-    fn drop_behind(&self, position: u64, len: usize) {
+    fn evict_from_cache(&self, position: u64, len: usize) {
         let _ = (position, len);
     }
 

@@ -37,12 +37,12 @@ impl Shutdown {
     /// Returns whether shutdown has started.
     #[must_use]
     pub fn has_started(&self) -> bool {
-        self.has_unseen_start() || self.0.borrow().is_some()
+        self.is_newly_started() || self.0.borrow().is_some()
     }
 
     /// Returns whether shutdown has started and [`Shutdown::wait_started`] has not yet reported it on this value. Takes no
     /// lock.
-    pub(crate) fn has_unseen_start(&self) -> bool {
+    pub(crate) fn is_newly_started(&self) -> bool {
         self.0.has_changed().unwrap_or(true)
     }
 }

@@ -91,10 +91,10 @@ pub trait FromApiError {
 /// A response message.
 pub trait Response: Encode {
     /// Returns whether `is` matches the top-level error code or any nested one.
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool;
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool;
 
     /// Returns whether the response has a top-level or nested error.
     fn has_error(&self) -> bool {
-        self.any_error(|code| code != 0)
+        self.has_error_matching(|code| code != 0)
     }
 }

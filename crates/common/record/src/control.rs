@@ -56,7 +56,7 @@ impl ControlType {
 /// A control record value is truncated, too long or of an unknown version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the value of a {0:?} control record is malformed")]
-pub struct MalformedControl(pub ControlType);
+pub struct MalformedControlRecord(pub ControlType);
 
 /// A control record's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,10 +110,10 @@ impl ControlRecord {
     /// # Errors
     ///
     /// Fails if the value is malformed.
-    pub fn decode(record: &RecordView<'_>) -> Result<Option<ControlRecord>, MalformedControl> {
+    pub fn decode(record: &RecordView<'_>) -> Result<Option<ControlRecord>, MalformedControlRecord> {
         let Some(kind) = record.key.and_then(ControlType::from_key) else { return Ok(None) };
-        let value = record.value.ok_or(MalformedControl(kind))?;
-        let marker = || EndTxnMarker::decode(value).ok_or(MalformedControl(kind));
+        let value = record.value.ok_or(MalformedControlRecord(kind))?;
+        let marker = || EndTxnMarker::decode(value).ok_or(MalformedControlRecord(kind));
         Ok(Some(match kind {
             ControlType::Abort => ControlRecord::Abort(marker()?),
             ControlType::Commit => ControlRecord::Commit(marker()?),
@@ -234,8 +234,8 @@ impl LeaderChange {
     /// # Errors
     ///
     /// Fails if the value is malformed.
-    pub fn decode(bytes: &[u8]) -> Result<LeaderChange, MalformedControl> {
-        Self::read(&mut Cursor(bytes)).ok_or(MalformedControl(ControlType::LeaderChange))
+    pub fn decode(bytes: &[u8]) -> Result<LeaderChange, MalformedControlRecord> {
+        Self::read(&mut Cursor(bytes)).ok_or(MalformedControlRecord(ControlType::LeaderChange))
     }
 
     fn read(from: &mut Cursor<'_>) -> Option<LeaderChange> {
@@ -279,10 +279,10 @@ impl SnapshotHeader {
     /// # Errors
     ///
     /// Fails if the value is malformed.
-    pub fn decode(bytes: &[u8]) -> Result<SnapshotHeader, MalformedControl> {
+    pub fn decode(bytes: &[u8]) -> Result<SnapshotHeader, MalformedControlRecord> {
         let mut from = Cursor(bytes);
         let read = from.i16().and_then(|_| from.i64());
-        let timestamp = read.ok_or(MalformedControl(ControlType::SnapshotHeader))?;
+        let timestamp = read.ok_or(MalformedControlRecord(ControlType::SnapshotHeader))?;
         Ok(SnapshotHeader { last_contained_log_timestamp: Timestamp(timestamp) })
     }
 }
@@ -322,10 +322,10 @@ impl KRaftVersion {
     /// # Errors
     ///
     /// Fails if the value is malformed.
-    pub fn decode(bytes: &[u8]) -> Result<KRaftVersion, MalformedControl> {
+    pub fn decode(bytes: &[u8]) -> Result<KRaftVersion, MalformedControlRecord> {
         let mut from = Cursor(bytes);
         let level = from.i16().and_then(|_| from.i16());
-        Ok(KRaftVersion { level: level.ok_or(MalformedControl(ControlType::KRaftVersion))? })
+        Ok(KRaftVersion { level: level.ok_or(MalformedControlRecord(ControlType::KRaftVersion))? })
     }
 }
 
@@ -393,8 +393,8 @@ impl Voters {
     /// # Errors
     ///
     /// Fails if the value is malformed.
-    pub fn decode(bytes: &[u8]) -> Result<Voters, MalformedControl> {
-        Self::read(&mut Cursor(bytes)).ok_or(MalformedControl(ControlType::KRaftVoters))
+    pub fn decode(bytes: &[u8]) -> Result<Voters, MalformedControlRecord> {
+        Self::read(&mut Cursor(bytes)).ok_or(MalformedControlRecord(ControlType::KRaftVoters))
     }
 
     fn read(from: &mut Cursor<'_>) -> Option<Voters> {

@@ -112,9 +112,10 @@ catalog! {
 /// Renders two Markdown tables for the guide: Thalweg's own metrics, and those named after other exporters.
 #[must_use]
 pub fn render_markdown() -> [String; 2] {
-    let native = CATALOG.iter().map(|row| (row.name, row.kind, row.label.unwrap_or_default().to_owned(), row.help));
+    let own_metrics =
+        CATALOG.iter().map(|row| (row.name, row.kind, row.label.unwrap_or_default().to_owned(), row.help));
     let exported = EXPORTED.iter().map(|row| (row.name, row.kind, row.labels.join(", "), row.help));
-    [table(native), table(exported)]
+    [table(own_metrics), table(exported)]
 }
 
 fn table(rows: impl Iterator<Item = (&'static str, MetricKind, String, &'static str)>) -> String {

@@ -14,7 +14,7 @@ static QUEUE: Mutex<Queue> = Mutex::new(Queue { lines: Vec::new(), dropped: 0 })
 static LINE_QUEUED: Condvar = Condvar::new();
 
 thread_local! {
-    static IS_DEFERRED: Cell<bool> = const { Cell::new(false) };
+    static IS_NONBLOCKING: Cell<bool> = const { Cell::new(false) };
 }
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ fn queue() -> MutexGuard<'static, Queue> {
 
 /// Makes logging on the calling thread non-blocking.
 pub fn enable_nonblocking_logging() {
-    IS_DEFERRED.set(true);
+    IS_NONBLOCKING.set(true);
 }
 
 /// Writes the queued lines. Call it before the process exits.
@@ -72,7 +72,7 @@ pub(crate) struct LogWriter;
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if IS_DEFERRED.get() {
+        if IS_NONBLOCKING.get() {
             enqueue(line);
         } else {
             let mut stderr = io::stderr().lock();

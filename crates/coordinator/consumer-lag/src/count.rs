@@ -21,11 +21,11 @@ pub enum State {
     Committed,
     /// No offset is committed. The starting position is a consumer setting, so lag is counted from the log start
     /// offset.
-    NothingCommitted,
+    NoCommittedOffset,
     /// A negative offset is committed. kafkajs does this to make consumers start at the beginning or end of the log.
     NegativeCommit,
     /// The committed offset is past the log end, so there is nothing to read until the log reaches it.
-    PastEnd,
+    PastLogEnd,
     /// The partition has no leader, or the leader did not respond.
     Unreachable,
 }
@@ -36,9 +36,9 @@ impl State {
     pub fn name(self) -> &'static str {
         match self {
             State::Committed => "committed",
-            State::NothingCommitted => "nothing_committed",
+            State::NoCommittedOffset => "nothing_committed",
             State::NegativeCommit => "negative_offset",
-            State::PastEnd => "past_end",
+            State::PastLogEnd => "past_end",
             State::Unreachable => "unreachable",
         }
     }
@@ -55,7 +55,7 @@ pub struct Count {
     /// compacted.
     pub is_upper_bound: bool,
     /// Offsets that were deleted before the group read them.
-    pub deleted_unread: u64,
+    pub deleted_unread_offsets: u64,
     /// Offsets after the start of the first open transaction, which cannot be read yet.
     pub unstable_offsets: u64,
     /// The timestamp of the first unread record, if known.
@@ -68,7 +68,7 @@ impl Count {
         state: State::Unreachable,
         records: None,
         is_upper_bound: false,
-        deleted_unread: 0,
+        deleted_unread_offsets: 0,
         unstable_offsets: 0,
         oldest_timestamp: None,
     };
@@ -102,9 +102,9 @@ pub fn next_read_offset(committed: Option<i64>, log: &Log) -> i64 {
 #[must_use]
 pub fn count(committed: Option<i64>, log: &Log, readable: Option<&ReadableRecords>, done: u64) -> Count {
     let state = match committed {
-        None => State::NothingCommitted,
+        None => State::NoCommittedOffset,
         Some(offset) if offset < 0 => State::NegativeCommit,
-        Some(offset) if offset > log.end => State::PastEnd,
+        Some(offset) if offset > log.end => State::PastLogEnd,
         Some(_) => State::Committed,
     };
     let from = next_read_offset(committed, log);
@@ -119,7 +119,7 @@ pub fn count(committed: Option<i64>, log: &Log, readable: Option<&ReadableRecord
         state,
         records: Some(records),
         is_upper_bound: records > 0 && (at_most || state == State::NegativeCommit),
-        deleted_unread: committed.filter(|offset| *offset >= 0).map_or(0, |offset| offsets(offset, log.start)),
+        deleted_unread_offsets: committed.filter(|offset| *offset >= 0).map_or(0, |offset| offsets(offset, log.start)),
         unstable_offsets: offsets(from.max(log.stable_end), log.end),
         oldest_timestamp: oldest.filter(|_| records > 0),
     }
@@ -139,7 +139,7 @@ mod tests {
 
     /// Returns the unread, lost and in-transaction counts.
     fn lag_counts(count: Count) -> (Option<u64>, u64, u64) {
-        (count.records, count.deleted_unread, count.unstable_offsets)
+        (count.records, count.deleted_unread_offsets, count.unstable_offsets)
     }
 
     #[test]
@@ -165,14 +165,14 @@ mod tests {
     #[test]
     fn unusual_commits_get_own_state_and_no_negative_lag() {
         let past = count(Some(100), &Log { start: 0, stable_end: 10, end: 10 }, None, 0);
-        assert_eq!((past.state, lag_counts(past)), (State::PastEnd, (Some(0), 0, 0)));
+        assert_eq!((past.state, lag_counts(past)), (State::PastLogEnd, (Some(0), 0, 0)));
         for committed in [-1, -2, i64::MIN] {
             let negative = count(Some(committed), &LOG, Some(&exact_records(100)), 0);
             assert_eq!(
                 (negative.state, negative.records, negative.is_upper_bound),
                 (State::NegativeCommit, Some(100), true)
             );
-            assert_eq!(negative.deleted_unread, 0);
+            assert_eq!(negative.deleted_unread_offsets, 0);
         }
         assert_eq!(count(Some(i64::MAX), &LOG, None, u64::MAX).records, Some(0));
     }

@@ -46,7 +46,7 @@ pub struct TotalLag {
     /// Whether the record lag is an upper bound.
     pub is_upper_bound: bool,
     /// Offsets that were deleted before they were read.
-    pub deleted_unread: u64,
+    pub deleted_unread_offsets: u64,
     /// Offsets after the start of an open transaction.
     pub unstable_offsets: u64,
     /// Number of unreachable partitions.
@@ -59,7 +59,7 @@ impl TotalLag {
         self.unreachable_partitions += usize::from(count.records.is_none());
         self.accumulate(LagMeasurement { records: count.records, time_lag_ms: count.time_lag_ms(now) });
         self.is_upper_bound |= count.is_upper_bound;
-        self.deleted_unread += count.deleted_unread;
+        self.deleted_unread_offsets += count.deleted_unread_offsets;
         self.unstable_offsets += count.unstable_offsets;
     }
 
@@ -68,7 +68,7 @@ impl TotalLag {
         self.unreachable_partitions += other.unreachable_partitions;
         self.accumulate(other.lag);
         self.is_upper_bound |= other.is_upper_bound;
-        self.deleted_unread += other.deleted_unread;
+        self.deleted_unread_offsets += other.deleted_unread_offsets;
         self.unstable_offsets += other.unstable_offsets;
     }
 
@@ -94,7 +94,7 @@ pub struct Sample {
 #[derive(Clone, Debug, Default)]
 pub struct GroupHistory {
     open: Vec<Chunk>,
-    recent: VecDeque<(i64, LagMeasurement)>,
+    recent_totals: VecDeque<(i64, LagMeasurement)>,
     last_sample: Sample,
 }
 
@@ -112,14 +112,14 @@ impl GroupHistory {
     }
 
     /// Returns the group's total lag for each sampled minute of the last hour, oldest first.
-    pub fn recent(&self) -> impl ExactSizeIterator<Item = &(i64, LagMeasurement)> {
-        self.recent.iter()
+    pub fn recent_totals(&self) -> impl ExactSizeIterator<Item = &(i64, LagMeasurement)> {
+        self.recent_totals.iter()
     }
 
     /// Returns the lag trend.
     #[must_use]
     pub fn trend(&self) -> Trend {
-        Trend::from_samples(self.recent.iter().copied())
+        Trend::from_samples(self.recent_totals.iter().copied())
     }
 
     /// Returns the chunks that are still being filled.
@@ -172,8 +172,8 @@ impl GroupHistory {
 
     fn push_recent(&mut self, minute: i64, measure: LagMeasurement) {
         // Also drops samples from the future, in case the clock moved backward.
-        self.recent.retain(|(at, _)| *at < minute && *at > minute - MAX_RECENT_MINUTES as i64);
-        self.recent.push_back((minute, measure));
+        self.recent_totals.retain(|(at, _)| *at < minute && *at > minute - MAX_RECENT_MINUTES as i64);
+        self.recent_totals.push_back((minute, measure));
     }
 
     /// Resumes from chunks that a previous coordinator wrote to the log. Chunks whose period has ended are only used to
@@ -190,18 +190,18 @@ impl GroupHistory {
                 }
             }
         }
-        let known: BTreeMap<i64, LagMeasurement> = self.recent.iter().copied().collect();
+        let known: BTreeMap<i64, LagMeasurement> = self.recent_totals.iter().copied().collect();
         let mut minutes: BTreeMap<i64, TotalLag> = BTreeMap::new();
         for chunk in chunks.iter().filter(|chunk| chunk.kind() == ChunkKind::TopicMinutes) {
             for (at, measure) in
-                chunk.topic_minutes().filter(|(at, _)| (minute - MAX_RECENT_MINUTES as i64 + 1..=minute).contains(at))
+                chunk.topic_samples().filter(|(at, _)| (minute - MAX_RECENT_MINUTES as i64 + 1..=minute).contains(at))
             {
                 minutes.entry(at).or_default().accumulate(measure);
             }
         }
         let mut recent: BTreeMap<i64, LagMeasurement> = minutes.into_iter().map(|(at, sum)| (at, sum.lag)).collect();
         recent.extend(known);
-        self.recent = recent.into_iter().collect();
+        self.recent_totals = recent.into_iter().collect();
     }
 }
 

@@ -31,12 +31,12 @@ fn total_to_json(sum: &TotalLag) -> Map<String, Value> {
     let TotalLag {
         lag: LagMeasurement { records, time_lag_ms },
         is_upper_bound,
-        deleted_unread,
+        deleted_unread_offsets,
         unstable_offsets,
         unreachable_partitions,
     } = sum;
     let value = json!({
-        "records": records, "is_upper_bound": is_upper_bound, "seconds": seconds(*time_lag_ms), "lost": deleted_unread,
+        "records": records, "is_upper_bound": is_upper_bound, "seconds": seconds(*time_lag_ms), "lost": deleted_unread_offsets,
         "in_transactions": unstable_offsets, "unreachable": unreachable_partitions,
     });
     if let Value::Object(fields) = value { fields } else { Map::new() }
@@ -58,7 +58,7 @@ fn trend_to_json(trend: &Trend) -> Value {
 #[must_use]
 pub fn listed(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
     let Sample { sampled_at, topics } = history.last_sample();
-    let (minute, _) = history.recent().last()?;
+    let (minute, _) = history.recent_totals().last()?;
     let (mut total, mut reports) = (TotalLag::default(), Vec::new());
     for (topic, of_topic) in topics.iter().filter(|(topic, _)| may_know(topic)) {
         total.include(of_topic);
@@ -71,9 +71,9 @@ pub fn listed(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option
     report.insert("at_ms".to_owned(), json!(sampled_at.0));
     report.insert("topics".to_owned(), Value::Array(reports));
     if knows_all {
-        let first = history.recent().next().map_or(*minute, |(first, _)| *first);
+        let first = history.recent_totals().next().map_or(*minute, |(first, _)| *first);
         let measure = |sampled_at: i64| {
-            let mut found = history.recent().filter(|(minute, _)| *minute == sampled_at);
+            let mut found = history.recent_totals().filter(|(minute, _)| *minute == sampled_at);
             found.next().map(|(_, measure)| *measure).unwrap_or_default()
         };
         let measures: Vec<LagMeasurement> = (first..=*minute).map(measure).collect();
@@ -101,7 +101,7 @@ pub fn described(now: Timestamp, partitions: &[PartitionLagEntry<'_>], trend: &T
             "topic": entry.topic, "partition": entry.partition, "state": count.state.name(),
             "committed": entry.committed, "log_start": log.map(|log| log.start), "log_end": log.map(|log| log.end),
             "records": count.records, "is_upper_bound": count.is_upper_bound, "seconds": seconds(count.time_lag_ms(now)),
-            "lost": count.deleted_unread, "in_transactions": count.unstable_offsets, "member": entry.member,
+            "lost": count.deleted_unread_offsets, "in_transactions": count.unstable_offsets, "member": entry.member,
         })
     };
     let furthest = partitions.iter().filter(|entry| entry.count.records.is_some_and(|records| records > 0));

@@ -110,8 +110,8 @@ impl BatchScan {
             return;
         }
         let read_before = (self.next_offset - header.base_offset.0).max(0);
-        let inspected = (read_before > 0).then(|| count_records_from(bytes, self.next_offset)).flatten();
-        let (records, oldest) = inspected.unwrap_or_else(|| {
+        let partial_count = (read_before > 0).then(|| count_records_from(bytes, self.next_offset)).flatten();
+        let (records, oldest) = partial_count.unwrap_or_else(|| {
             // If a compacted batch is only partly available, the exact number of unread records is unknown.
             let left = (last - self.next_offset.max(header.base_offset.0) + 1).min(count).max(0);
             (if is_dense { count - read_before } else { left }, Some(estimate_timestamp(header, read_before)))

@@ -51,7 +51,7 @@ enum ReleaseCondition {
 }
 
 /// A change that has been applied but not yet appended.
-struct Staged<R> {
+struct StagedChange<R> {
     /// `None` for a transaction marker.
     record: Option<R>,
     kind: BatchKind,
@@ -69,7 +69,7 @@ enum DeferredEvent<M: StateMachine> {
 pub struct Shard<M: StateMachine> {
     machine: M,
     timers: Deadlines<M::Timer>,
-    staged: VecDeque<Staged<M::Record>>,
+    staged: VecDeque<StagedChange<M::Record>>,
     /// How many changes were staged, and how many of those appended, since the shard opened.
     staged_count: u64,
     appended_count: u64,
@@ -145,7 +145,7 @@ impl<M: StateMachine> Shard<M> {
         for (at, change) in changes.into_iter().enumerate() {
             let (record, kind) = self.apply(change);
             while atomic_part_ends.next_if(|end| *end <= at).is_some() {}
-            self.staged.push_back(Staged {
+            self.staged.push_back(StagedChange {
                 record,
                 kind,
                 ends_atomic_part: atomic_part_ends.peek() == Some(&(at + 1)),
@@ -166,11 +166,11 @@ impl<M: StateMachine> Shard<M> {
             ReleaseCondition::Committed(self.log_end)
         };
         let all = replies.into_iter().map(DeferredEvent::Reply).chain(actions.into_iter().map(DeferredEvent::Action));
-        for held in all {
+        for event in all {
             if condition == ReleaseCondition::Committed(self.log_end) && self.log_end <= self.high_watermark {
-                self.release(held);
+                self.release(event);
             } else {
-                self.deferred.push_back((condition, held));
+                self.deferred.push_back((condition, event));
             }
         }
     }
@@ -190,8 +190,8 @@ impl<M: StateMachine> Shard<M> {
         }
     }
 
-    fn release(&mut self, held: DeferredEvent<M>) {
-        match held {
+    fn release(&mut self, event: DeferredEvent<M>) {
+        match event {
             DeferredEvent::Reply(release) => self.ready.push(release),
             DeferredEvent::Action(action) => self.ready_actions.push(action),
         }
@@ -270,8 +270,8 @@ impl<M: StateMachine> Shard<M> {
             if *offset > self.high_watermark {
                 break;
             }
-            if let Some((_, held)) = self.deferred.pop_front() {
-                self.release(held);
+            if let Some((_, event)) = self.deferred.pop_front() {
+                self.release(event);
             }
         }
     }
@@ -287,12 +287,12 @@ impl<M: StateMachine> Shard<M> {
     }
 
     /// Returns the number of changes that are applied but not yet in the log.
-    pub fn staged(&self) -> usize {
+    pub fn staged_len(&self) -> usize {
         self.staged.len() + usize::try_from(self.appending_count).unwrap_or(usize::MAX)
     }
 
     /// Returns the number of responses and actions that wait for a commit.
-    pub fn deferred(&self) -> usize {
+    pub fn deferred_len(&self) -> usize {
         self.deferred.len()
     }
 }

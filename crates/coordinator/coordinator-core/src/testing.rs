@@ -84,7 +84,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
         match rng.below(100) {
             0..70 => {
                 let ticket = PendingRequestId(step as u64);
-                open.insert(ticket, log.entries.len() + shard.staged());
+                open.insert(ticket, log.entries.len() + shard.staged_len());
                 shard.run_operation(|machine, effects| {
                     script.send_random_request(&mut rng, machine, now, ticket, effects)
                 });
@@ -139,7 +139,7 @@ fn offset(count: usize) -> Offset {
 }
 
 fn append_all<M: StateMachine>(shard: &mut Shard<M>, log: &mut Log<M::Record>) {
-    while shard.staged() > 0 {
+    while shard.staged_len() > 0 {
         shard.on_high_watermark(offset(log.entries.len()));
         let batch = shard.take_batch().expect("a staged batch should be available once everything is committed");
         log.append(batch);

@@ -361,7 +361,7 @@ impl Groups {
         }
     }
 
-    fn ensure_classic(&mut self, id: &str, origin: RecordOrigin) {
+    fn ensure_classic_group(&mut self, id: &str, origin: RecordOrigin) {
         let is_read = matches!(origin, RecordOrigin::Loaded { .. });
         if is_read && self.last_replayed_group.as_deref() == Some(id) {
             return;
@@ -389,7 +389,7 @@ impl StateMachine for Groups {
         match record {
             Record::LegacyOffset(key, value) | Record::Offset(key, value) => {
                 if value.is_some() {
-                    self.ensure_classic(&key.group, origin);
+                    self.ensure_classic_group(&key.group, origin);
                 }
                 return self.offsets.apply(key, value.as_ref(), origin);
             }

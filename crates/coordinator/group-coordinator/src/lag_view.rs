@@ -50,8 +50,9 @@ impl Groups {
         let (group_type, state, protocol, protocol_type) = match group {
             Group::Classic(group) => {
                 names.extend(group.subscribed_topics());
-                let (protocol, of) = (group.protocol().unwrap_or_default(), group.protocol_type().unwrap_or_default());
-                ("classic", group.state().name(), protocol, of)
+                let (protocol, kind) =
+                    (group.protocol().unwrap_or_default(), group.protocol_type().unwrap_or_default());
+                ("classic", group.state().name(), protocol, kind)
             }
             Group::Consumer(group, _) => {
                 names.extend(group.subscribed_topics());

@@ -60,7 +60,7 @@ pub struct Rebalance {
     /// Time of the first event.
     pub started_at: Timestamp,
     /// When the group became stable again, or `None` while the rebalance is in progress.
-    pub ended: Option<Timestamp>,
+    pub ended_at: Option<Timestamp>,
     /// Duration in ms, measured by the monotonic clock.
     pub duration_ms: Option<u64>,
     /// Whether members had to rejoin or change partitions. False for a returning static member.
@@ -104,7 +104,7 @@ impl Rebalance {
     fn start(now: Now, sequence: u64) -> Rebalance {
         Rebalance {
             started_at: now.wall,
-            ended: None,
+            ended_at: None,
             duration_ms: None,
             is_rebalance: true,
             generation: -1,
@@ -144,7 +144,7 @@ impl RebalanceHistories {
             description.shrink_to_fit();
         }
         let history = self.groups.entry(GroupId::clone(group)).or_default();
-        if history.rebalances.back().is_none_or(|last| last.ended.is_some()) {
+        if history.rebalances.back().is_none_or(|last| last.ended_at.is_some()) {
             if history.rebalances.len() == MAX_REBALANCES {
                 self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
             }
@@ -178,7 +178,7 @@ impl RebalanceHistories {
         let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
         if let Some(last) = last.filter(|last| last.events.len() + last.events_dropped == 1) {
             last.is_rebalance = false;
-            self.ended(group, now, generation, members);
+            self.finish_rebalance(group, now, generation, members);
         }
     }
 
@@ -200,7 +200,7 @@ impl RebalanceHistories {
             owners.clear();
         }
         let before = std::mem::replace(&mut history.owners, owners);
-        let Some(running) = history.rebalances.back_mut().filter(|last| last.ended.is_none()) else { return };
+        let Some(running) = history.rebalances.back_mut().filter(|last| last.ended_at.is_none()) else { return };
         let partitions = before.keys().chain(history.owners.keys().filter(|key| !before.contains_key(*key)));
         let mut moves: Vec<PartitionMove> = partitions
             .map(|key| PartitionMove {
@@ -222,7 +222,7 @@ impl RebalanceHistories {
     /// Returns whether the group has a rebalance in progress.
     pub(crate) fn is_rebalancing(&self, group: &str) -> bool {
         let last = self.groups.get(group).and_then(|history| history.rebalances.back());
-        last.is_some_and(|last| last.ended.is_none())
+        last.is_some_and(|last| last.ended_at.is_none())
     }
 
     /// Updates the tracked owners after a member's ID changed.
@@ -233,10 +233,10 @@ impl RebalanceHistories {
     }
 
     /// Closes the current rebalance entry, because the group is stable or empty.
-    pub(crate) fn ended(&mut self, group: &GroupId, now: Now, generation: i32, members: usize) {
+    pub(crate) fn finish_rebalance(&mut self, group: &GroupId, now: Now, generation: i32, members: usize) {
         let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
-        if let Some(last) = last.filter(|last| last.ended.is_none()) {
-            last.ended = Some(now.wall);
+        if let Some(last) = last.filter(|last| last.ended_at.is_none()) {
+            last.ended_at = Some(now.wall);
             last.duration_ms = Some(u64::try_from(now.mono.since(last.started_mono).as_millis()).unwrap_or(u64::MAX));
             last.generation = generation;
             last.members = members;
@@ -280,7 +280,7 @@ fn rebalance_json(rebalance: &Rebalance) -> serde_json::Value {
         })
         .collect();
     json!({
-        "started_ms": rebalance.started_at.0, "ended_ms": rebalance.ended.map(|at| at.0), "took_ms": rebalance.duration_ms,
+        "started_ms": rebalance.started_at.0, "ended_ms": rebalance.ended_at.map(|at| at.0), "took_ms": rebalance.duration_ms,
         "is_rebalance": rebalance.is_rebalance, "generation": rebalance.generation, "members": rebalance.members,
         "events": events, "events_dropped": rebalance.events_dropped,
         "moves": moves, "moves_dropped": rebalance.moves_dropped,
@@ -305,7 +305,7 @@ mod tests {
         for round in 0..40 {
             for group in &groups {
                 (0..EVENTS_MAX + 2).for_each(|_| histories.event(group, NOW, "x".repeat(200)));
-                histories.ended(group, NOW, round, 1);
+                histories.finish_rebalance(group, NOW, round, 1);
                 assert!(histories.bytes <= SHARD_BYTES_MAX, "{} bytes", histories.bytes);
             }
         }
@@ -340,7 +340,7 @@ mod tests {
             histories.event(&group, NOW, "joins".to_owned());
             let owners = (0..1000).map(|partition| (("t".into(), partition), format!("m{generation}").into()));
             histories.assigned(&group, owners.collect());
-            histories.ended(&group, NOW, generation, 1);
+            histories.finish_rebalance(&group, NOW, generation, 1);
         }
         assert_eq!(histories.rebalances("g").count(), MAX_REBALANCES);
         assert_eq!(histories.rebalances("g").next().map(|oldest| oldest.generation), Some(68));

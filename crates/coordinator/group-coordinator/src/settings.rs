@@ -41,7 +41,7 @@ pub struct BoundedConfig {
 impl BoundedConfig {
     /// Returns the group's override clamped to the bounds (KIP-1191), or the default.
     #[must_use]
-    pub fn effective(&self, override_ms: Option<i32>) -> i32 {
+    pub fn effective_value(&self, override_ms: Option<i32>) -> i32 {
         override_ms.map_or(self.default_ms, |override_ms| override_ms.max(self.min_ms).min(self.max_ms))
     }
 }

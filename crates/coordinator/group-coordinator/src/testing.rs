@@ -349,11 +349,11 @@ impl Harness {
         partition: i32,
         offset: i64,
     ) -> ErrorCode {
-        self.commit_offset_as(version, member, None, generation, partition, offset)
+        self.commit_offset_with_instance(version, member, None, generation, partition, offset)
     }
 
     /// Like `commit_offset_v`, with an optional instance ID.
-    pub(crate) fn commit_offset_as(
+    pub(crate) fn commit_offset_with_instance(
         &mut self,
         version: i16,
         member: &str,

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!          start                                      next
-//!   done   |  acquired by a  | free, once | done | hole |   never read
+//!   done   |    acquired     | available  | done | gap  |   never read
 //! ```
 //!
 //! Record state transitions:
@@ -19,8 +19,14 @@
 //! - Archiving to archived: the dead-letter write completes or is abandoned.
 //! - Available or acquired to archived: the offset has no record or belongs to an aborted transaction.
 //!
-//! An acknowledgement takes effect when it is persisted ([`SharePartition::complete_write`]). Lock expiry and a member leaving
-//! take effect immediately; if that write is lost, a record is delivered one extra time.
+//! Invariants:
+//!
+//! - At most one member holds the acquisition lock of a record.
+//! - Acknowledged and archived are final states.
+//! - An acknowledgement takes effect when it is persisted ([`SharePartition::complete_write`]). Until then, the record
+//!   is in `State::PendingWrite` and cannot be acquired.
+//! - Lock expiry and a member leaving take effect immediately. If that write is lost, a record is delivered one extra
+//!   time.
 
 mod acknowledge;
 mod acquire;

@@ -30,13 +30,13 @@ impl Transactions {
     pub fn end(&mut self, now: Now, ticket: PendingRequestId, end: &End, effects: &mut Effects<Transactions>) {
         // The request ends a new, still empty transaction, so it only has to wait for the previous one to complete.
         if end.client_version >= 2
-            && self.entries.get(&end.id).is_some_and(|entry| entry.is_next_txn_early(end.producer))
+            && self.entries.get(&end.id).is_some_and(|entry| entry.is_starting_before_markers(end.producer))
         {
             return self.wait(now, ticket, &end.id, Request::End(end.clone()), effects);
         }
         let checked = match self.entries.get(&end.id) {
             Some(entry) if end.client_version >= 2 => check(entry, end.producer, end.outcome),
-            Some(entry) => check_without_bump(entry, end.producer, end.outcome),
+            Some(entry) => check_end_without_epoch_bump(entry, end.producer, end.outcome),
             None => Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, "unknown transactional ID")),
         };
         let reply = checked.map(|validation| match validation {
@@ -216,7 +216,7 @@ fn check(entry: &Entry, producer: Transaction, outcome: TransactionOutcome) -> R
 }
 
 /// Validates an EndTxn from a client that keeps its epoch across transactions.
-fn check_without_bump(
+fn check_end_without_epoch_bump(
     entry: &Entry,
     producer: Transaction,
     outcome: TransactionOutcome,

@@ -216,7 +216,7 @@ impl Entry {
 
     /// Returns whether `producer` is starting its next transaction while the previous one's markers are still being
     /// written.
-    pub(crate) fn is_next_txn_early(&self, producer: Transaction) -> bool {
+    pub(crate) fn is_starting_before_markers(&self, producer: Transaction) -> bool {
         self.state.is_prepared() && producer == self.next_producer()
     }
 

@@ -42,7 +42,7 @@ impl Transactions {
             effects.reply(ticket, Ok(reply));
             return;
         };
-        if init.current_producer.is_some_and(|known| entry.is_next_txn_early(known)) {
+        if init.current_producer.is_some_and(|known| entry.is_starting_before_markers(known)) {
             let id = TransactionalId::clone(&init.id);
             return self.wait(now, ticket, &id, Request::Init(init), effects);
         }

@@ -21,7 +21,7 @@ impl Transactions {
     ///
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
     pub fn add(&mut self, now: Now, ticket: PendingRequestId, add: Add, effects: &mut Effects<Transactions>) {
-        if self.entries.get(&add.id).is_some_and(|entry| entry.is_next_txn_early(add.producer)) {
+        if self.entries.get(&add.id).is_some_and(|entry| entry.is_starting_before_markers(add.producer)) {
             let id = TransactionalId::clone(&add.id);
             return self.wait(now, ticket, &id, Request::Add(add), effects);
         }

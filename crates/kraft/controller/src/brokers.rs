@@ -6,8 +6,15 @@
 //! - Fenced to unfenced: a heartbeat shows that the broker has replayed its own registration record.
 //! - Unfenced to fenced: the session expires, the process exits, or a heartbeat requests fencing.
 //! - Unfenced to controlled shutdown: a heartbeat requests shutdown. The broker's partitions get new leaders.
-//! - Controlled shutdown to fenced: all other unfenced brokers have replayed the leader changes.
+//! - Controlled shutdown to fenced: all other unfenced brokers have replayed the leader changes, the session expires,
+//!   or the process exits.
 //! - Any state to unregistered: UnregisterBroker.
+//!
+//! Invariants:
+//!
+//! - A broker's epoch is the offset of its registration record. A heartbeat with any other epoch is rejected.
+//! - A new incarnation cannot register while the previous one is unfenced and has a live session.
+//! - The records that fence a broker also elect new leaders for its partitions.
 
 use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, ControllerResult, VersionedRecord};
@@ -455,10 +462,14 @@ impl Controller {
             if !partition.replicas.iter().any(|replica| offline.contains(replica)) {
                 return None;
             }
-            let (now_offline, unclean_shutdown, elect) =
+            let (offline_nodes, unclean_shutdown, elect) =
                 (offline.to_vec(), unclean_shutdown.to_vec(), self.election(topic));
-            let spec =
-                PartitionChangeSpec { offline: now_offline, unclean_shutdown, elect, ..PartitionChangeSpec::default() };
+            let spec = PartitionChangeSpec {
+                offline: offline_nodes,
+                unclean_shutdown,
+                elect,
+                ..PartitionChangeSpec::default()
+            };
             self.repartition(topic, partition, spec, |node| !offline.contains(&node) && self.can_lead(partition, node))
         })
     }

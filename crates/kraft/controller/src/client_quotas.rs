@@ -49,7 +49,7 @@ impl Controller {
         let entity = entity(&entry.entity)?;
         let mut key: QuotaEntity = entity.iter().map(|(kind, name)| (kind.name().to_owned(), name.clone())).collect();
         key.sort();
-        let known: BTreeMap<&str, f64> = self.image.quotas_of(&key).collect();
+        let known: BTreeMap<&str, f64> = self.image.entity_quotas(&key).collect();
         let mut changed = Vec::new();
         for change in &entry.ops {
             let now = known.get(&*change.key).copied();

@@ -4,7 +4,7 @@ use crate::dead_letters::{self, DeadLetterAuthor};
 use crate::internal_topics::InternalTopic;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use config::{
-    ConfigSupport, ConfigType, RestoreOrigin, Row, Update, append_or_subtract, broker_config_def,
+    ConfigSupport, ConfigType, RestoreSource, Row, Update, append_or_subtract, broker_config_def,
     check_listener_config, client_metrics_row, group_row, is_of_listener, is_ssl_store_config, list_items, node_row,
     topic_row, validate_topic,
 };
@@ -188,9 +188,9 @@ impl Controller {
                     return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));
                 }
                 let before = self.current(kind, name);
-                let origin = values.get(RestoreOrigin::CONFIG);
-                if origin.is_some() && origin != before.get(RestoreOrigin::CONFIG) {
-                    return Err(invalid(format!("{} can only be set when a topic is created", RestoreOrigin::CONFIG)));
+                let origin = values.get(RestoreSource::CONFIG);
+                if origin.is_some() && origin != before.get(RestoreSource::CONFIG) {
+                    return Err(invalid(format!("{} can only be set when a topic is created", RestoreSource::CONFIG)));
                 }
                 InternalTopic::by_name(name).map_or(Ok(()), |internal| internal.check_configs(&before, values))?;
                 validate_topic(values)

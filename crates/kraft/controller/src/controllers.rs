@@ -34,7 +34,7 @@ impl Controller {
         request: &UnregisterControllerRequest,
     ) -> Result<ControllerResult<UnregisterControllerResponse<'static>>, ApiError> {
         let node = NodeId(request.controller_id);
-        if !self.version().has_controller_unregistration() {
+        if !self.version().can_unregister_controllers() {
             let reason = "unregistering a controller requires metadata.version 4.4-IV2 or later: upgrade it first";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }

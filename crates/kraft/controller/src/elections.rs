@@ -84,7 +84,7 @@ impl Controller {
         };
         let is_needed = match elect {
             LeaderElectionType::Preferred => partition.replicas.first() != Some(&partition.leader),
-            LeaderElectionType::IfNeeded | LeaderElectionType::Unclean => partition.leader == NodeId::NONE,
+            LeaderElectionType::Online | LeaderElectionType::Unclean => partition.leader == NodeId::NONE,
         };
         if !is_needed {
             return reject(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.");
@@ -111,7 +111,7 @@ impl Controller {
         if is_enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
             LeaderElectionType::Unclean
         } else {
-            LeaderElectionType::IfNeeded
+            LeaderElectionType::Online
         }
     }
 

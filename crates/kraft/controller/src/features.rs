@@ -14,7 +14,7 @@ const UPDATE_FAILED_PREFIX: &str = "The update failed for all features since the
 /// The kind of downgrade that a request allows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Downgrade {
-    No,
+    Disallowed,
     Safe,
     Unsafe,
 }
@@ -81,7 +81,7 @@ impl Controller {
         let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, reason));
         let downgrade = match (version, update.upgrade_type) {
             (0, _) if update.allow_downgrade => Downgrade::Safe,
-            (0, _) | (_, 1) => Downgrade::No,
+            (0, _) | (_, 1) => Downgrade::Disallowed,
             (_, 2) => Downgrade::Safe,
             (_, 3) => Downgrade::Unsafe,
             (_, other) => return invalid(format!("The controller does not support the given upgrade type {other}.")),
@@ -103,12 +103,12 @@ impl Controller {
                 self.settings.node_id, supported.min, supported.max
             ));
         }
-        if level > now && downgrade != Downgrade::No {
+        if level > now && downgrade != Downgrade::Disallowed {
             return invalid(format!(
                 "Invalid update version {level} for feature {name}. Can't downgrade to a newer version."
             ));
         }
-        if level < now && downgrade == Downgrade::No {
+        if level < now && downgrade == Downgrade::Disallowed {
             return invalid(format!(
                 "Invalid update version {level} for feature {name}. Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade."
             ));

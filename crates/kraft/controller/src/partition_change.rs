@@ -25,7 +25,7 @@ use types::{LeaderEpoch, NodeId, Uuid};
 pub(crate) enum LeaderElectionType {
     /// Keep the current leader, or elect the first replica that can lead.
     #[default]
-    IfNeeded,
+    Online,
     /// Elect the first replica, if it can lead.
     Preferred,
     /// Elect an out-of-sync replica if no other can lead. It may lack committed records.

@@ -91,8 +91,8 @@ impl Controller {
                 format!("the reassignment would change the replication factor from {factor} to {}", target.len());
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason));
         }
-        let missing = |of: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {
-            of.iter().copied().filter(|node| !from.contains(node)).collect()
+        let missing = |source: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {
+            source.iter().copied().filter(|node| !from.contains(node)).collect()
         };
         let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
         let mut retained = partition.replicas.clone();

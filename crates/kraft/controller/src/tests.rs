@@ -226,7 +226,7 @@ fn manual_assignments_are_checked() {
 }
 
 #[test]
-fn partitions_only_grow() {
+fn partition_count_can_only_increase() {
     let mut rig = ControllerFixture::new(1);
     rig.create(topic("t", 3, 1));
     for (count, code) in [(3, ErrorCode::InvalidPartitions), (2, ErrorCode::InvalidPartitions), (5, ErrorCode::None)] {

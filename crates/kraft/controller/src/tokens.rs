@@ -44,14 +44,16 @@ impl Controller {
         request: &CreateDelegationTokenRequest<'_>,
         ctx: &ControllerRequestContext<'_>,
     ) -> ControllerResult<CreateDelegationTokenResponse<'static>> {
-        let requester = Principal::parse(ctx.principal).unwrap_or(Principal { resource_type: USER, name: "" });
+        let requester = Principal::parse(ctx.principal).unwrap_or(Principal { principal_type: USER, name: "" });
         let owner = owner(request).unwrap_or(requester);
-        let reported = Some(requester).filter(|_| ctx.version >= REQUESTER_MIN_VERSION);
+        let reported_requester = Some(requester).filter(|_| ctx.version >= REQUESTER_MIN_VERSION);
         let response = CreateDelegationTokenResponse {
-            principal_type: Cow::Owned(owner.resource_type.to_owned()),
+            principal_type: Cow::Owned(owner.principal_type.to_owned()),
             principal_name: Cow::Owned(owner.name.to_owned()),
-            token_requester_principal_type: Cow::Owned(reported.map_or("", |one| one.resource_type).to_owned()),
-            token_requester_principal_name: Cow::Owned(reported.map_or("", |one| one.name).to_owned()),
+            token_requester_principal_type: Cow::Owned(
+                reported_requester.map_or("", |one| one.principal_type).to_owned(),
+            ),
+            token_requester_principal_name: Cow::Owned(reported_requester.map_or("", |one| one.name).to_owned()),
             ..CreateDelegationTokenResponse::default()
         };
         match self.new_token(request, owner, requester, ctx) {
@@ -87,7 +89,7 @@ impl Controller {
         // `User:admin`. A user with one of these names would be mistaken for the wildcard or anonymous principal (S37
         // in `docs/internals/attacks.md`).
         let is_special_user = ["", "*", "ANONYMOUS"].contains(&owner.name);
-        if owner.resource_type != USER
+        if owner.principal_type != USER
             || is_special_user
             || request.renewers.iter().any(|one| one.principal_type != USER)
         {
@@ -190,7 +192,7 @@ impl Controller {
 /// Returns the owner specified in the request, if any.
 fn owner<'a>(request: &'a CreateDelegationTokenRequest<'_>) -> Option<Principal<'a>> {
     let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty())?;
-    Some(Principal { resource_type: request.owner_principal_type.as_deref().unwrap_or_default(), name })
+    Some(Principal { principal_type: request.owner_principal_type.as_deref().unwrap_or_default(), name })
 }
 
 /// Returns the requested duration, or `longest_ms` if the request is not positive or exceeds it.

@@ -3,7 +3,7 @@
 use crate::internal_topics::InternalTopic;
 use crate::placement::{UsableBroker, assign_replicas};
 use crate::{ChargeMutationQuota, Controller, ControllerResult, VersionedRecord};
-use config::{ConfigOverrides, ConfigSource, RestoreOrigin, describe_topic, validate_topic};
+use config::{ConfigOverrides, ConfigSource, RestoreSource, describe_topic, validate_topic};
 use metadata::{
     BrokerRegistration, PartitionRegistration, TopicImage, check_topic_name, has_collision, partition_record,
 };
@@ -228,7 +228,7 @@ impl Controller {
                 (record.into(), 0)
             }));
             // A restored topic's records carry the leader epochs of the original topic.
-            let origin = plan.configs.get(RestoreOrigin::CONFIG).and_then(|text| text.parse::<RestoreOrigin>().ok());
+            let origin = plan.configs.get(RestoreSource::CONFIG).and_then(|text| text.parse::<RestoreSource>().ok());
             let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
             let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(topic_id, index, replicas, epoch);
             records.extend(plan.assignments.iter().zip(0..).map(new));
@@ -454,14 +454,16 @@ impl Controller {
         let more = requested.count - now;
         charge_budget(budget, more)?;
         let assignments = match &requested.assignments {
-            Some(manual) if manual.len() as i64 != i64::from(more) => {
+            Some(manual_assignments) if manual_assignments.len() as i64 != i64::from(more) => {
                 let reason = format!(
                     "Attempted to add {more} additional partition(s), but only {} assignment(s) were specified.",
-                    manual.len()
+                    manual_assignments.len()
                 );
                 return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
             }
-            Some(manual) => manual.iter().map(|one| self.check_replicas(&one.broker_ids)).collect::<Result<_, _>>()?,
+            Some(manual_assignments) => {
+                manual_assignments.iter().map(|one| self.check_replicas(&one.broker_ids)).collect::<Result<_, _>>()?
+            }
             None => self.place_partitions(more as usize, factor)?,
         };
         let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(id, index, replicas, LeaderEpoch(0));

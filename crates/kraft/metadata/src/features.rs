@@ -183,7 +183,7 @@ impl MetadataVersion {
 
     /// Returns whether controllers can be unregistered (KIP-1312).
     #[must_use]
-    pub const fn has_controller_unregistration(self) -> bool {
+    pub const fn can_unregister_controllers(self) -> bool {
         self.0 >= 33
     }
 

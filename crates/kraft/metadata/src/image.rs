@@ -246,7 +246,7 @@ impl MetadataImage {
     }
 
     /// Returns an entity's quotas, sorted by name.
-    pub fn quotas_of(&self, entity: &QuotaEntity) -> impl Iterator<Item = (&str, f64)> {
+    pub fn entity_quotas(&self, entity: &QuotaEntity) -> impl Iterator<Item = (&str, f64)> {
         let found = self.quotas.get(entity).into_iter().flatten();
         found.map(|(name, value)| (name.as_str(), f64::from_bits(*value)))
     }
@@ -290,7 +290,7 @@ impl MetadataImage {
                 }
             }
             record => match &mut self.transaction {
-                Some(held) => held.push(record.clone().into_owned()),
+                Some(pending) => pending.push(record.clone().into_owned()),
                 None => self.apply_one(record, changes),
             },
         }

@@ -297,7 +297,7 @@ impl ControllerClient {
         request: &R,
     ) -> Result<ControllerResult<R::Response<'static>>, ApiError> {
         let kraft_version = self.quorum.kraft_version();
-        let target = ControllerRequestContext {
+        let ctx = ControllerRequestContext {
             version,
             now: self.clock.monotonic(),
             wall_time: self.clock.wall(),
@@ -307,7 +307,7 @@ impl ControllerClient {
             host: by.host,
             charge_quota: by.charge_quota,
         };
-        request.handle(controller, &target)
+        request.handle(controller, &ctx)
     }
 
     /// Waits until the request's records are committed and published.

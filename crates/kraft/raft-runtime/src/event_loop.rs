@@ -53,7 +53,7 @@ pub(crate) struct EventQueue {
 struct State {
     events: VecDeque<Event>,
     /// Whether the controller has appended records that are not written yet.
-    has_deferred: bool,
+    has_deferred_writes: bool,
     closing: bool,
 }
 
@@ -69,7 +69,7 @@ impl EventQueue {
 
     /// Wakes the quorum's thread to write deferred records.
     pub(crate) fn wake(&self) {
-        self.state.lock().has_deferred = true;
+        self.state.lock().has_deferred_writes = true;
         self.wakeup.notify_one();
     }
 }
@@ -79,17 +79,17 @@ impl MetadataQuorum {
     pub fn run_event_loop(&self) {
         loop {
             let next = self.process_events();
-            let mut state = self.inbox.state.lock();
+            let mut state = self.event_queue.state.lock();
             if state.closing {
                 return;
             }
-            if !std::mem::take(&mut state.has_deferred) && state.events.is_empty() {
+            if !std::mem::take(&mut state.has_deferred_writes) && state.events.is_empty() {
                 match next {
                     Some(next) => {
                         let left = next.since(self.deps.clock.monotonic());
-                        let _timed_out = self.inbox.wakeup.wait_for(&mut state, left);
+                        let _timed_out = self.event_queue.wakeup.wait_for(&mut state, left);
                     }
-                    None => self.inbox.wakeup.wait(&mut state),
+                    None => self.event_queue.wakeup.wait(&mut state),
                 }
             }
         }
@@ -97,13 +97,13 @@ impl MetadataQuorum {
 
     /// Makes [`MetadataQuorum::run_event_loop`] return.
     pub fn stop_event_loop(&self) {
-        self.inbox.state.lock().closing = true;
-        self.inbox.wakeup.notify_one();
+        self.event_queue.state.lock().closing = true;
+        self.event_queue.wakeup.notify_one();
     }
 
     /// Processes all queued events and expired timers. Returns the next deadline.
     pub fn process_events(&self) -> Option<Monotonic> {
-        let events = std::mem::take(&mut self.inbox.state.lock().events);
+        let events = std::mem::take(&mut self.event_queue.state.lock().events);
         let mut inner = self.inner.lock();
         if self.failed.get().is_some() {
             return None;
@@ -221,21 +221,21 @@ impl MetadataQuorum {
                 Output::Truncate(end) => {
                     tracing::info!(%end, "truncating uncommitted records from the metadata log");
                     inner.pending.retain(|entry| entry.provenance.offset < end);
-                    inner.log.truncate_to(end).map_err(|error| self.as_disk_error(error))?;
+                    inner.log.truncate_to(end).map_err(|error| self.to_disk_error(error))?;
                     inner.log.sync_after_truncation()?;
-                    self.inbox.push(Event::Input(RaftInput::Durable(inner.log.log_end())));
+                    self.event_queue.push(Event::Input(RaftInput::Durable(inner.log.log_end())));
                 }
                 Output::HighWatermark(offset) => self.enqueue_committed(inner, offset),
                 Output::SendRequest { to, request } => self.send_request(inner, to, request),
                 Output::Respond { request, response } => respond(inner, request, response),
-                Output::RespondWithRecords { request, from, mut response } => {
-                    response.records = self.read(inner, from)?;
+                Output::RespondWithRecords { request, start_offset, mut response } => {
+                    response.records = self.read(inner, start_offset)?;
                     respond(inner, request, Response::Fetch(response));
                 }
-                Output::Load { from, snapshot } => {
-                    tracing::info!(snapshot = snapshot.file_name(), %from, "loading metadata from the leader's snapshot");
+                Output::Load { from: start_offset, snapshot } => {
+                    tracing::info!(snapshot = snapshot.file_name(), %start_offset, "loading metadata from the leader's snapshot");
                     inner.snapshot_buffer.clear();
-                    self.fetch_snapshot_chunk(inner, from, snapshot);
+                    self.fetch_snapshot_chunk(inner, start_offset, snapshot);
                 }
             }
         }
@@ -258,7 +258,7 @@ impl MetadataQuorum {
     fn write(&self, inner: &mut Inner, bytes: &[u8]) -> Result<(), DiskError> {
         let now = self.deps.clock.wall();
         inner.bytes_since_snapshot += bytes.len() as u64;
-        inner.has_unsynced = true;
+        inner.has_unsynced_records = true;
         inner.log.append_as_follower(now, bytes).map_err(|error| match error {
             partition_log::AppendError::Offline(error) => error,
             other => panic!("{}: failed to append a Raft batch: {other}", self.dir.display()),
@@ -286,7 +286,7 @@ impl MetadataQuorum {
     fn send_request(&self, inner: &Inner, to: NodeId, request: Request) {
         let is_voter_change = matches!(request, Request::ChangeVoters(_));
         let Some(address) = inner.nodes.address(to) else {
-            return self.inbox.push(Event::Input(RaftInput::RequestFailed(to)));
+            return self.event_queue.push(Event::Input(RaftInput::RequestFailed(to)));
         };
         let (outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
         let (me, target) = (self.weak_self.clone(), address.clone());
@@ -300,7 +300,7 @@ impl MetadataQuorum {
             let input = match outcome.map(|body| kind.read(&body)) {
                 Ok(Some((response, leader))) => {
                     if let Some((node, address)) = leader {
-                        me.inbox.push(Event::LeaderDiscovered { node, address });
+                        me.event_queue.push(Event::LeaderDiscovered { node, address });
                     }
                     RaftInput::Response { from: to, response }
                 }
@@ -309,7 +309,7 @@ impl MetadataQuorum {
                 Ok(None) | Err(_) if is_voter_change => return,
                 Ok(None) | Err(PeerError::Disconnected(_) | PeerError::TimedOut) => RaftInput::RequestFailed(to),
             };
-            me.inbox.push(Event::Input(input));
+            me.event_queue.push(Event::Input(input));
         };
         let transport = if is_voter_change { &self.deps.voter_change_peers } else { &self.deps.peers };
         transport.send(&address, outbound, Box::new(on_response));
@@ -317,14 +317,14 @@ impl MetadataQuorum {
 
     fn fetch_snapshot_chunk(&self, inner: &Inner, from: NodeId, snapshot: SnapshotId) {
         let none = || Event::SnapshotChunk { from, snapshot, chunk: None };
-        let Some(address) = inner.nodes.address(from) else { return self.inbox.push(none()) };
+        let Some(address) = inner.nodes.address(from) else { return self.event_queue.push(none()) };
         let outbound =
             wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, inner.snapshot_buffer.len());
         let me = self.weak_self.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
             let chunk = outcome.ok().and_then(|body| wire::SnapshotChunk::read(&body));
-            me.inbox.push(Event::SnapshotChunk { from, snapshot, chunk });
+            me.event_queue.push(Event::SnapshotChunk { from, snapshot, chunk });
         };
         self.deps.peers.send(&address, outbound, Box::new(on_response));
     }
@@ -359,7 +359,7 @@ impl MetadataQuorum {
         let path = self.dir.join(snapshot.file_name());
         self.disk.replace_atomically(&path, &bytes).map_err(DiskError::context("write", &path))?;
         self.remove_recovery_point()?;
-        inner.log.truncate_fully(snapshot.end_offset).map_err(|error| self.as_disk_error(error))?;
+        inner.log.truncate_fully(snapshot.end_offset).map_err(|error| self.to_disk_error(error))?;
         inner.pending.clear();
         let commit_position = AwaitedOffset { end: snapshot.end_offset, epoch: inner.quorum.epoch() };
         self.publisher.enqueue(CommittedEntries {
@@ -374,10 +374,10 @@ impl MetadataQuorum {
     /// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
     fn remove_recovery_point(&self) -> Result<(), DiskError> {
         let root = self.dir.parent().expect("the metadata partition should be inside a log directory");
-        crate::load::remove_recovery_point(self.disk.as_ref(), root).map_err(|error| self.as_disk_error(error))
+        crate::load::remove_recovery_point(self.disk.as_ref(), root).map_err(|error| self.to_disk_error(error))
     }
 
-    fn as_disk_error(&self, error: LogError) -> DiskError {
+    fn to_disk_error(&self, error: LogError) -> DiskError {
         match error {
             LogError::Disk(error) => error,
             other => self.read_error(other),

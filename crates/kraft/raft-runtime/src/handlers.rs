@@ -59,7 +59,7 @@ impl MetadataQuorum {
         let (respond, response) = oneshot::channel();
         // The receiver is gone if the connection has closed.
         let respond = Box::new(|response| drop(respond.send(response)));
-        self.inbox.push(Event::Request { from, request, respond });
+        self.event_queue.push(Event::Request { from, request, respond });
         response
     }
 
@@ -162,7 +162,7 @@ impl MetadataQuorum {
         let endpoints = &request.leader_endpoints;
         if let Some(endpoint) = endpoints.iter().find(|one| *one.name == *self.listener).or(endpoints.first()) {
             let address = Address { host: endpoint.host.to_string(), port: endpoint.port };
-            self.inbox.push(Event::LeaderDiscovered { node: leader, address });
+            self.event_queue.push(Event::LeaderDiscovered { node: leader, address });
         }
         let response = self.enqueue_request(leader, Request::BeginQuorumEpoch { epoch });
         Box::pin(async move {
@@ -287,7 +287,7 @@ impl MetadataQuorum {
         request: FetchSnapshotRequest<'static>,
     ) -> ResponseFuture<FetchSnapshotResponse<'static>> {
         let (respond, response) = oneshot::channel();
-        self.inbox.push(Event::Read(Box::new(move |quorum| drop(respond.send(quorum.read_snapshot(&request))))));
+        self.event_queue.push(Event::Read(Box::new(move |quorum| drop(respond.send(quorum.read_snapshot(&request))))));
         let error_code = ErrorCode::BrokerNotAvailable.code();
         Box::pin(async move {
             response.await.unwrap_or_else(|_| FetchSnapshotResponse { error_code, ..Default::default() })

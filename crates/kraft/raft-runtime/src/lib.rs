@@ -81,7 +81,7 @@ struct Inner {
     /// Whether the log is in the committer's queue.
     is_commit_queued: bool,
     /// Whether records were appended since the last sync was started.
-    has_unsynced: bool,
+    has_unsynced_records: bool,
     /// Bytes appended since the last snapshot.
     bytes_since_snapshot: u64,
     last_snapshot_at: Timestamp,
@@ -102,7 +102,7 @@ pub struct QuorumDependencies {
     pub committer: Arc<Committer>,
     /// The write-ahead log of the metadata directory. The metadata log does not write to it, but its own syncs are
     /// valid only while no sync has failed there.
-    pub write_ahead: Arc<WriteAheadLog>,
+    pub wal: Arc<WriteAheadLog>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Connections to the other nodes.
@@ -117,7 +117,7 @@ pub struct MetadataQuorum {
     weak_self: Weak<MetadataQuorum>,
     inner: StateLock<Inner>,
     sessions: SessionEvents,
-    inbox: EventQueue,
+    event_queue: EventQueue,
     publisher: MetadataPublisher,
     /// The state of the Raft core after its last step.
     status: ArcSwap<Status>,
@@ -180,7 +180,7 @@ impl MetadataQuorum {
             pending: entries.collect(),
             deferred_outputs: Vec::new(),
             is_commit_queued: false,
-            has_unsynced: false,
+            has_unsynced_records: false,
             bytes_since_snapshot: loaded.bytes_since_snapshot,
             last_snapshot_at: deps.clock.wall(),
             pending_responses: BTreeMap::new(),
@@ -193,7 +193,7 @@ impl MetadataQuorum {
             weak_self: Weak::clone(me),
             inner: StateLock::new(inner),
             sessions: SessionEvents::default(),
-            inbox: EventQueue::default(),
+            event_queue: EventQueue::default(),
             publisher: MetadataPublisher::new(loaded.image, subscriber),
             status: ArcSwap::from_pointee(status),
             leader_changed: Notify::new(),
@@ -278,11 +278,11 @@ impl MetadataQuorum {
 
     /// Releases the lock, and requests the write and the commit of what was appended.
     fn request_commit(&self, mut inner: StateGuard<'_, Inner>) {
-        let enqueue = inner.has_unsynced && !std::mem::replace(&mut inner.is_commit_queued, true);
+        let enqueue = inner.has_unsynced_records && !std::mem::replace(&mut inner.is_commit_queued, true);
         let has_deferred = !inner.deferred_outputs.is_empty();
         drop(inner);
         if has_deferred {
-            self.inbox.wake();
+            self.event_queue.wake();
         }
         if enqueue && let Some(me) = self.weak_self.upgrade() {
             self.deps.committer.enqueue(me as Arc<dyn Commit>);
@@ -406,7 +406,7 @@ impl MetadataQuorum {
         }
         let (now, epoch) = (self.deps.clock.wall(), inner.quorum.epoch());
         let last = inner.quorum.append(now, frames, &mut inner.deferred_outputs);
-        inner.has_unsynced = true;
+        inner.has_unsynced_records = true;
         let first = last.0 + 1 - records.len() as i64;
         for ((record, _), offset) in records.iter().zip(first..) {
             inner.controller.apply(record);
@@ -428,9 +428,9 @@ impl MetadataQuorum {
     fn sync(&self, inner: &mut Inner) -> Result<(), DiskError> {
         self.write_deferred(inner)?;
         if let Some(ticket) = inner.log.prepare_sync()? {
-            let write_ahead = Some(self.deps.write_ahead.as_ref());
-            partition_log::commit(self.disk.as_ref(), &self.dir, write_ahead, std::slice::from_ref(&ticket))?;
-            inner.has_unsynced = false;
+            let wal = Some(self.deps.wal.as_ref());
+            partition_log::commit(self.disk.as_ref(), &self.dir, wal, std::slice::from_ref(&ticket))?;
+            inner.has_unsynced_records = false;
             self.on_synced(inner, &ticket)?;
         }
         Ok(())
@@ -493,7 +493,7 @@ impl MetadataQuorum {
         self.inner.lock().log.rename_flushed_files(&ticket)?;
         partition_log::flush_names(disk, &self.dir, tickets)?;
         // A concurrent group commit may have consumed an I/O error, in which case these syncs did not see it.
-        self.deps.write_ahead.wait_and_check()?;
+        self.deps.wal.wait_for_commit_and_check()?;
         self.inner.lock().log.on_flushed(&ticket)
     }
 
@@ -501,7 +501,7 @@ impl MetadataQuorum {
     pub fn close(&self) -> Result<(), DiskError> {
         let mut inner = self.inner.lock();
         self.sync(&mut inner)?;
-        self.deps.write_ahead.run_commit(|| inner.log.close())
+        self.deps.wal.run_commit(|| inner.log.close())
     }
 }
 
@@ -509,7 +509,7 @@ impl Commit for MetadataQuorum {
     fn take_pending_sync(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut inner = self.inner.lock();
         self.write_deferred(&mut inner)?;
-        (inner.is_commit_queued, inner.has_unsynced) = (false, false);
+        (inner.is_commit_queued, inner.has_unsynced_records) = (false, false);
         inner.log.prepare_sync()
     }
 

@@ -123,7 +123,7 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    fn from_newest_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Self, LogError> {
+    fn load_latest(disk: &dyn Disk, dir: &Path) -> Result<Self, LogError> {
         let mut image = MetadataImage::default();
         let Some((id, path)) = newest_snapshot(disk, dir)? else { return Ok(Self { id: None, image, voters: None }) };
         let Some(reader) = read_snapshot(disk, &path)? else { return Ok(Self { id: None, image, voters: None }) };
@@ -157,7 +157,7 @@ pub fn load(
     let dir = config.metadata_log_dir.join(METADATA_DIR);
     disk.create_dir(&dir).map_err(DiskError::context("create", &dir))?;
     let bootstrap = bootstrap(disk.as_ref(), &config.metadata_log_dir, &dir)?;
-    let Snapshot { id: newest, image, voters } = Snapshot::from_newest_snapshot(disk.as_ref(), &dir)?;
+    let Snapshot { id: newest, image, voters } = Snapshot::load_latest(disk.as_ref(), &dir)?;
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
     let mut log = open_log(disk, config, &dir, found, progress)?;
     align_log_with_snapshot(&mut log, newest, disk.as_ref(), &config.metadata_log_dir)?;
@@ -383,12 +383,12 @@ fn settings(
     formatted: Option<Voters>,
     dir: &Path,
 ) -> Result<Settings, LogError> {
-    let local = local_voter(config, directory_id);
+    let local_replica = local_voter(config, directory_id);
     let named = config.quorum_voters.iter().map(|voter| {
         let (host, port) = (voter.endpoint.host.clone(), voter.endpoint.port);
         let endpoints = vec![VoterEndpoint { name: String::new(), host, port }];
         let node = NodeId(voter.node_id);
-        (node, Voter { node, directory_id: Uuid::ZERO, endpoints, ..local.clone() })
+        (node, Voter { node, directory_id: Uuid::ZERO, endpoints, ..local_replica.clone() })
     });
     let voters = match formatted {
         Some(formatted) => VoterSet::from_voters_record(formatted),
@@ -401,8 +401,8 @@ fn settings(
     }
     let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");
     Ok(Settings {
-        seed: u64::from(local.node.0.unsigned_abs()),
-        local,
+        seed: u64::from(local_replica.node.0.unsigned_abs()),
+        local_replica,
         voters,
         bootstrap: (0..servers).map(Nodes::server).collect(),
         auto_join: config.roles.controller && auto_join,

@@ -57,26 +57,26 @@ struct PublishQueue {
 
 /// The log position up to which responses are released.
 #[derive(Clone, Copy, Debug)]
-enum ReleasedPosition {
+enum PublishedPosition {
     UpTo(AwaitedOffset),
     /// The metadata log failed: nothing more is committed.
     Failed,
 }
 
-impl ReleasedPosition {
+impl PublishedPosition {
     /// Returns `Some(Ok(()))` if `awaited` is committed, an error if that can no longer be confirmed, and `None` while
     /// it is pending.
     fn commit_result(self, awaited: AwaitedOffset) -> Option<Result<(), ApiError>> {
         match self {
-            ReleasedPosition::Failed => Some(Err(ApiError::new(
+            PublishedPosition::Failed => Some(Err(ApiError::new(
                 ErrorCode::KafkaStorageError,
                 "the metadata log failed before the change was on disk",
             ))),
-            ReleasedPosition::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(ApiError::new(
+            PublishedPosition::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(ApiError::new(
                 ErrorCode::NotController,
                 "the active controller changed while the change was in progress; it may still have taken effect",
             ))),
-            ReleasedPosition::UpTo(reached) => (reached.end >= awaited.end).then_some(Ok(())),
+            PublishedPosition::UpTo(reached) => (reached.end >= awaited.end).then_some(Ok(())),
         }
     }
 }
@@ -89,7 +89,7 @@ pub(crate) struct MetadataPublisher {
     image: ArcSwap<MetadataImage>,
     /// Locked during notification, so that the subscriber sees changes one at a time.
     listener: Mutex<MetadataListener>,
-    released_position: watch::Sender<ReleasedPosition>,
+    published_position: watch::Sender<PublishedPosition>,
 }
 
 impl MetadataPublisher {
@@ -106,7 +106,7 @@ impl MetadataPublisher {
             }),
             image: ArcSwap::from_pointee(image),
             listener: Mutex::new(subscriber),
-            released_position: watch::Sender::new(ReleasedPosition::UpTo(none)),
+            published_position: watch::Sender::new(PublishedPosition::UpTo(none)),
         }
     }
 
@@ -182,7 +182,7 @@ impl MetadataPublisher {
         };
         subscriber(&image, &changes);
         self.image.store(Arc::new(image));
-        self.released_position.send_replace(ReleasedPosition::UpTo(up_to));
+        self.published_position.send_replace(PublishedPosition::UpTo(up_to));
         true
     }
 
@@ -208,22 +208,22 @@ impl MetadataPublisher {
 
     /// Fails the requests that wait for an earlier controller's decisions, after another controller takes over.
     pub(crate) fn fail_earlier_epochs(&self, epoch: LeaderEpoch) {
-        self.released_position.send_if_modified(|released| match released {
-            ReleasedPosition::UpTo(reached) if reached.epoch < epoch => {
+        self.published_position.send_if_modified(|released| match released {
+            PublishedPosition::UpTo(reached) if reached.epoch < epoch => {
                 reached.epoch = epoch;
                 true
             }
-            ReleasedPosition::UpTo(_) | ReleasedPosition::Failed => false,
+            PublishedPosition::UpTo(_) | PublishedPosition::Failed => false,
         });
     }
 
     /// Fails all waiting requests.
     pub(crate) fn fail_waiters(&self) {
-        self.released_position.send_replace(ReleasedPosition::Failed);
+        self.published_position.send_replace(PublishedPosition::Failed);
     }
 
     pub(crate) async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
-        let mut released = self.released_position.subscribe();
+        let mut released = self.published_position.subscribe();
         let settled = released.wait_for(|released| released.commit_result(awaited).is_some()).await;
         // The sender lives as long as `self`.
         settled.ok().and_then(|released| released.commit_result(awaited)).unwrap_or(Ok(()))
@@ -232,7 +232,7 @@ impl MetadataPublisher {
 
 #[cfg(test)]
 mod tests {
-    use super::ReleasedPosition;
+    use super::PublishedPosition;
     use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Offset};
 
     fn position(end: i64, epoch: i32) -> AwaitedOffset {
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn change_is_acknowledged_only_in_the_epoch_that_made_it() {
         let settles = |reached, requested| {
-            let settled = ReleasedPosition::UpTo(reached).commit_result(requested);
+            let settled = PublishedPosition::UpTo(reached).commit_result(requested);
             settled.map(|done| done.map_err(|error| error.code))
         };
         assert_eq!(settles(position(7, 2), position(8, 2)), None);

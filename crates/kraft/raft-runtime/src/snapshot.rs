@@ -70,7 +70,7 @@ impl MetadataQuorum {
     /// Works on a cheap clone of the published image, so the quorum keeps running during the write. Only one thread
     /// calls this.
     pub fn snapshot_if_due(&self, now: Timestamp, policy: &SnapshotPolicy) -> Result<(), LogError> {
-        let held_bytes = {
+        let covered_bytes = {
             let inner = self.inner.lock();
             if !policy.is_due(&inner, now) {
                 return Ok(());
@@ -90,7 +90,7 @@ impl MetadataQuorum {
         self.disk.replace_atomically(&path, &writer.finish()).map_err(DiskError::context("write", &path))?;
         let mut inner = self.inner.lock();
         // Records appended in the meantime count toward the next snapshot.
-        inner.bytes_since_snapshot -= held_bytes;
+        inner.bytes_since_snapshot -= covered_bytes;
         inner.last_snapshot_at = now;
         inner.quorum.on_snapshot(id, None);
         drop(inner);

@@ -63,8 +63,8 @@ impl Status {
         let voters = quorum.voters().map(|(voter, state)| {
             let end = if voter == node { quorum.log_end() } else { state.durable_end };
             // A static quorum learns its voters' directory IDs only from their requests.
-            let reported = known.get(&voter).map_or(state.directory_id, |reported| reported.directory_id);
-            seen(voter, if state.directory_id == Uuid::ZERO { reported } else { state.directory_id }, end)
+            let reported_dir = known.get(&voter).map_or(state.directory_id, |reported_dir| reported_dir.directory_id);
+            seen(voter, if state.directory_id == Uuid::ZERO { reported_dir } else { state.directory_id }, end)
         });
         let observers = known.iter().filter(|(node, state)| !quorum.has_voter(**node, state.directory_id));
         let leader = quorum.leader();
@@ -74,7 +74,7 @@ impl Status {
             epoch: quorum.epoch(),
             kraft_version: quorum.voter_history().latest().kraft_version,
             high_watermark: quorum.high_watermark(),
-            log_start: quorum.log().before_start().end,
+            log_start: quorum.log().epoch_before_start().end,
             log_end: quorum.log_end(),
             voters: voters.collect(),
             observers: observers.map(|(node, state)| seen(*node, state.directory_id, state.log_end)).collect(),

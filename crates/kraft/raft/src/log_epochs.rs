@@ -24,20 +24,24 @@ impl EpochEnd {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEpochs {
     /// The epoch and end offset just before the log start. That record exists only in a snapshot.
-    before_start: EpochEnd,
+    epoch_before_start: EpochEnd,
     epoch_starts: Vec<(LeaderEpoch, Offset)>,
     end: Offset,
 }
 
 impl LogEpochs {
-    /// Creates the epoch history of a log that starts at `before_start` and ends at `end`. `starts` gives the start offset of
+    /// Creates the epoch history of a log that starts at `epoch_before_start` and ends at `end`. `starts` gives the start offset of
     /// each epoch.
     ///
     /// # Panics
     /// Panics if the epochs or offsets are not ascending, which means that the log is corrupt or was misread.
     #[must_use]
-    pub fn new(before_start: EpochEnd, starts: impl IntoIterator<Item = (LeaderEpoch, Offset)>, end: Offset) -> Self {
-        let mut epochs = Self { before_start, epoch_starts: Vec::new(), end };
+    pub fn new(
+        epoch_before_start: EpochEnd,
+        starts: impl IntoIterator<Item = (LeaderEpoch, Offset)>,
+        end: Offset,
+    ) -> Self {
+        let mut epochs = Self { epoch_before_start, epoch_starts: Vec::new(), end };
         for (epoch, start) in starts {
             epochs.start_epoch(epoch, start);
         }
@@ -46,8 +50,8 @@ impl LogEpochs {
 
     /// Returns the epoch and end offset just before the log start.
     #[must_use]
-    pub fn before_start(&self) -> EpochEnd {
-        self.before_start
+    pub fn epoch_before_start(&self) -> EpochEnd {
+        self.epoch_before_start
     }
 
     /// Returns the log end offset.
@@ -60,25 +64,29 @@ impl LogEpochs {
     /// whose log is behind is denied the vote.
     #[must_use]
     pub fn last_epoch_end(&self) -> EpochEnd {
-        EpochEnd { epoch: self.epoch_starts.last().map_or(self.before_start.epoch, |(epoch, _)| *epoch), end: self.end }
+        EpochEnd {
+            epoch: self.epoch_starts.last().map_or(self.epoch_before_start.epoch, |(epoch, _)| *epoch),
+            end: self.end,
+        }
     }
 
     /// Returns an epoch's start offset, clamped to the log start offset.
     #[must_use]
     pub fn epoch_start(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let found = self.epoch_starts.iter().rev().find(|(known, _)| *known == epoch).map(|(_, start)| *start);
-        found.or((self.before_start.epoch == epoch && epoch != LeaderEpoch::NONE).then_some(self.before_start.end))
+        found.or((self.epoch_before_start.epoch == epoch && epoch != LeaderEpoch::NONE)
+            .then_some(self.epoch_before_start.end))
     }
 
     /// Returns the largest epoch that is at most `epoch`, with its end offset, like OffsetForLeaderEpoch. If all
-    /// records have a later epoch, returns the epoch of [`LogEpochs::before_start`] and the log start offset.
+    /// records have a later epoch, returns the epoch of [`LogEpochs::epoch_before_start`] and the log start offset.
     #[must_use]
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> EpochEnd {
         let after = self.epoch_starts.partition_point(|(known, _)| *known <= epoch);
         let end = self.epoch_starts.get(after).map_or(self.end, |(_, start)| *start);
         match after.checked_sub(1) {
             Some(at) => EpochEnd { epoch: self.epoch_starts[at].0, end },
-            None => EpochEnd { epoch: self.before_start.epoch, end },
+            None => EpochEnd { epoch: self.epoch_before_start.epoch, end },
         }
     }
 
@@ -97,8 +105,8 @@ impl LogEpochs {
 
     /// Records that the log start offset advanced to `floor`.
     pub(crate) fn advance_start(&mut self, floor: EpochEnd) {
-        if floor.end > self.before_start.end {
-            self.before_start = floor;
+        if floor.end > self.epoch_before_start.end {
+            self.epoch_before_start = floor;
             // An epoch that spans the floor is represented by the floor itself.
             self.epoch_starts.retain(|(epoch, start)| *start >= floor.end && *epoch > floor.epoch);
         }
@@ -114,7 +122,7 @@ impl LogEpochs {
                 "epochs must be ascending: epoch {epoch} at offset {start} follows epoch {last} at offset {at}"
             );
         }
-        if epoch > self.before_start.epoch {
+        if epoch > self.epoch_before_start.epoch {
             self.epoch_starts.push((epoch, start));
         }
     }
@@ -152,7 +160,7 @@ mod tests {
         log.advance_start(end(1, 3));
         assert_eq!((log.epoch_end(LeaderEpoch(1)), log.last_epoch_end()), (end(1, 5), end(4, 9)));
         log.advance_start(end(4, 9));
-        assert_eq!((log.last_epoch_end(), log.before_start()), (end(4, 9), end(4, 9)));
+        assert_eq!((log.last_epoch_end(), log.epoch_before_start()), (end(4, 9), end(4, 9)));
         log.append(LeaderEpoch(4), Offset(12));
         log.append(LeaderEpoch(5), Offset(13));
         assert_eq!((log.epoch_end(LeaderEpoch(4)), log.last_epoch_end()), (end(4, 12), end(5, 13)));

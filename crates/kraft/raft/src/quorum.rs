@@ -81,7 +81,7 @@ impl Default for QuorumTimeouts {
 pub struct Settings {
     /// This node's ID, directory ID and endpoints, whether or not it is a voter. If the endpoints are empty, those in
     /// the voters record are left unchanged.
-    pub local: Voter,
+    pub local_replica: Voter,
     /// The initial voters, from the configuration or from `format`. The log may override them.
     pub voters: VoterSet,
     /// Pseudo node IDs for the addresses in `controller.quorum.bootstrap.servers`. An observer that knows no voter uses
@@ -155,7 +155,7 @@ pub enum Output {
         /// The request.
         request: RequestId,
         /// The offset to read from.
-        from: Offset,
+        start_offset: Offset,
         /// The response, with no records yet.
         response: FetchResponse,
     },
@@ -217,7 +217,7 @@ enum InjectedBug {
     /// A vote is sent without being written to `quorum-state`.
     VoteNotPersisted,
     /// A leader commits records of earlier epochs before one of its own.
-    CommitOfEarlierEpochs,
+    CommitsEarlierEpochs,
     /// The high watermark counts records that are not on disk.
     CountsUnsyncedRecords,
     /// A node grants pre-votes while its leader is still responding.
@@ -256,7 +256,7 @@ pub struct Quorum {
     discovery_attempts: usize,
     /// Whether this observer must run for election. A candidate treats it as a voter, based on a record that this node
     /// lacks, but the candidate's log is behind this node's. Only this node can then win.
-    must_campaign: bool,
+    must_start_election: bool,
     /// The last leader that responded to this node, and the time of the last message from it.
     last_leader: Option<(NodeId, Monotonic)>,
     /// The latest snapshot, for replicas whose log ends before the local log start offset.
@@ -274,16 +274,16 @@ impl Quorum {
             role: Role::Starting,
             durable_end: Offset::NONE,
             // A snapshot contains only committed records.
-            high_watermark: log.before_start().end,
-            leader_high_watermark: log.before_start().end,
-            snapshot: (log.before_start().end > Offset::ZERO).then(|| log.before_start().into()),
+            high_watermark: log.epoch_before_start().end,
+            leader_high_watermark: log.epoch_before_start().end,
+            snapshot: (log.epoch_before_start().end > Offset::ZERO).then(|| log.epoch_before_start().into()),
             epoch_start: log.log_end(),
             rng: SeededRng::new(settings.seed),
             now: Monotonic(0),
             wall_time: Timestamp(0),
             correlation: 0,
             discovery_attempts: 0,
-            must_campaign: false,
+            must_start_election: false,
             last_leader: None,
             settings,
             state,
@@ -313,7 +313,7 @@ impl Quorum {
             RaftInput::Response { from, response } => self.on_response(from, response, out),
             RaftInput::PeerExited(node) => self.on_peer_exited(node, out),
             RaftInput::RequestFailed(node) => self.on_request_failed(node),
-            RaftInput::Durable(end) => self.on_durable(self.local(), end, out),
+            RaftInput::Durable(end) => self.on_durable(self.local_id(), end, out),
             RaftInput::SnapshotProgress => self.on_snapshot_progress(),
             RaftInput::SnapshotLoaded { snapshot, voters } => self.on_snapshot_loaded(snapshot, voters, out),
             RaftInput::SnapshotFailed => self.on_snapshot_failed(),
@@ -374,17 +374,17 @@ impl Quorum {
         out.push(Output::SendRequest { to, request });
     }
 
-    fn local(&self) -> NodeId {
-        self.settings.local.node
+    fn local_id(&self) -> NodeId {
+        self.settings.local_replica.node
     }
 
     /// Returns the other voters.
     fn peers(&self) -> Vec<NodeId> {
-        self.voter_states.keys().copied().filter(|node| *node != self.local()).collect()
+        self.voter_states.keys().copied().filter(|node| *node != self.local_id()).collect()
     }
 
     fn has_peers(&self) -> bool {
-        self.voter_states.keys().any(|node| *node != self.local())
+        self.voter_states.keys().any(|node| *node != self.local_id())
     }
 
     fn majority(&self) -> usize {
@@ -392,7 +392,7 @@ impl Quorum {
     }
 
     fn is_voter(&self) -> bool {
-        self.has_voter(self.local(), self.settings.local.directory_id)
+        self.has_voter(self.local_id(), self.settings.local_replica.directory_id)
     }
 
     #[cfg(test)]
@@ -416,7 +416,7 @@ impl Quorum {
     /// return itself.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.state.leader.filter(|leader| *leader != self.local() || self.is_leader())
+        self.state.leader.filter(|leader| *leader != self.local_id() || self.is_leader())
     }
 
     /// Returns the last leader that this node followed since startup, and when it last heard from it.
@@ -502,13 +502,13 @@ impl Quorum {
     }
 
     /// Becomes a candidate in a new epoch, skipping the pre-vote. A sole voter does this in its first step.
-    pub fn campaign(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+    pub fn start_election(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         self.wall_time = now;
         self.become_candidate(out);
     }
 
     fn start_leader_epoch(&mut self, out: &mut Vec<Output>) {
-        self.state.leader = Some(self.local());
+        self.state.leader = Some(self.local_id());
         self.state.voted = None;
         out.push(Output::Persist(self.state.clone()));
         self.become_leader(out);
@@ -527,8 +527,8 @@ impl Quorum {
     fn leader_change(&self) -> LeaderChange {
         let voter = |node: &NodeId| LeaderVoter { node: *node, directory_id: Uuid::ZERO };
         let voters: Vec<LeaderVoter> = self.voter_states.keys().map(voter).collect();
-        let granting = voters.iter().copied().filter(|voter| voter.node == self.local()).collect();
-        LeaderChange { version: 0, leader: self.local(), voters, granting }
+        let granting = voters.iter().copied().filter(|voter| voter.node == self.local_id()).collect();
+        LeaderChange { version: 0, leader: self.local_id(), voters, granting }
     }
 
     fn batch_builder(&self, control: bool) -> BatchBuilder {
@@ -550,7 +550,7 @@ impl Quorum {
     /// # Panics
     /// Panics if this node is not the leader or `values` is empty.
     pub fn append(&mut self, now: Timestamp, values: &[Vec<u8>], out: &mut Vec<Output>) -> Offset {
-        assert!(self.is_leader(), "node {} tried to append but is not the leader", self.local());
+        assert!(self.is_leader(), "node {} tried to append but is not the leader", self.local_id());
         assert!(!values.is_empty(), "a batch must contain at least one record");
         let mut batch = self.batch_builder(false);
         for value in values {
@@ -564,7 +564,7 @@ impl Quorum {
     /// Records that a voter's log is on disk up to `end`. The server reports this for the local node; other voters
     /// report it through their fetches.
     pub fn on_durable(&mut self, voter: NodeId, end: Offset, out: &mut Vec<Output>) {
-        if voter == self.local() {
+        if voter == self.local_id() {
             self.durable_end = self.durable_end.max(end.min(self.log_end()));
         }
         if let Some(state) = self.voter_states.get_mut(&voter) {
@@ -572,14 +572,14 @@ impl Quorum {
         }
         if self.is_leader() {
             self.advance_leader_high_watermark(out);
-        } else if voter == self.local() {
+        } else if voter == self.local_id() {
             self.advance_follower_high_watermark(out);
             self.fetch_when_durable(out);
         }
     }
 
     fn advance_leader_high_watermark(&mut self, out: &mut Vec<Output>) {
-        let me = self.local();
+        let me = self.local_id();
         let end_of = |(node, state): (&NodeId, &VoterState)| {
             if *node == me && self.has(InjectedBug::CountsUnsyncedRecords) { self.log_end() } else { state.durable_end }
         };
@@ -587,7 +587,7 @@ impl Quorum {
         ends.sort_unstable();
         // The offsets are sorted, so a majority of voters has reached this one.
         let committed = ends[(ends.len() - 1) / 2];
-        let has_own_record = committed > self.epoch_start || self.has(InjectedBug::CommitOfEarlierEpochs);
+        let has_own_record = committed > self.epoch_start || self.has(InjectedBug::CommitsEarlierEpochs);
         if has_own_record && committed > self.high_watermark {
             self.high_watermark = committed;
             out.push(Output::HighWatermark(committed));

@@ -2,7 +2,7 @@
 //! writes the files.
 
 use crate::log_epochs::EpochEnd;
-use record::control::{ControlType, KRaftVersion, MalformedControl, SnapshotFooter, SnapshotHeader, Voters};
+use record::control::{ControlType, KRaftVersion, MalformedControlRecord, SnapshotFooter, SnapshotHeader, Voters};
 use record::{BatchBuilder, BatchError, BatchOptions, Batches, NewRecord};
 use types::{LeaderEpoch, Offset, Timestamp};
 
@@ -60,7 +60,7 @@ pub enum SnapshotError {
     Batch(#[from] BatchError),
     /// A control record is malformed.
     #[error(transparent)]
-    Control(#[from] MalformedControl),
+    Control(#[from] MalformedControlRecord),
     /// The footer is missing, so the snapshot is incomplete.
     #[error("the snapshot is incomplete: it has no footer")]
     MissingFooter,

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the current voters are those of the latest record in the log, whether or not it is committed.
 
-use record::control::{ControlType, KRaftVersion, MalformedControl, Voter, Voters};
+use record::control::{ControlType, KRaftVersion, MalformedControlRecord, Voter, Voters};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
 
@@ -92,7 +92,7 @@ impl VoterHistory {
         offset: Offset,
         kind: Option<ControlType>,
         value: &[u8],
-    ) -> Result<(), MalformedControl> {
+    ) -> Result<(), MalformedControlRecord> {
         let latest = self.latest();
         let next = match kind {
             Some(ControlType::KRaftVersion) => {

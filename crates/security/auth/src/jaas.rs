@@ -87,7 +87,7 @@ impl JaasTokenizer<'_> {
         self.0 = self.0.trim_start();
         let Some(first) = self.0.chars().next() else { return Ok(None) };
         if first == '"' || first == '\'' {
-            return self.quoted(first).map(Some);
+            return self.read_quoted(first).map(Some);
         }
         let is_symbol = |c: char| c == '=' || c == ';';
         let end = match is_symbol(first) {
@@ -99,7 +99,7 @@ impl JaasTokenizer<'_> {
         Ok(Some(JaasToken { text: word.to_owned(), quoted: false }))
     }
 
-    fn quoted(&mut self, quote: char) -> Result<JaasToken, ConfigError> {
+    fn read_quoted(&mut self, quote: char) -> Result<JaasToken, ConfigError> {
         let mut text = String::new();
         let mut chars = self.0[1..].char_indices();
         while let Some((at, c)) = chars.next() {

@@ -87,7 +87,7 @@ impl KeyStore {
 }
 
 /// Builds the certificate chain from `leaf`, using the issuers found in `others`.
-fn chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
+fn build_chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut chain = vec![leaf];
     while let Some(above) = find_issuer(&chain[chain.len() - 1], others).filter(|above| !chain.contains(above)) {
         chain.push(above.clone());

@@ -132,7 +132,7 @@ impl SaslServer {
                 message: oauth_bearer::INVALID_TOKEN_RESPONSE.to_owned(),
                 detail: Some(reason),
             }
-            .or_malformed(message, mechanism)),
+            .unless_malformed_ack(message, mechanism)),
             (State::Initial, Mechanism::Plain) => authenticate_plain(message, accounts),
             (State::Initial, Mechanism::Scram(hash)) => self.scram_challenge(hash, message, accounts),
             (State::Initial, Mechanism::OauthBearer) => self.authenticate_bearer(message, accounts),
@@ -199,7 +199,7 @@ impl SaslServer {
 
 impl AuthenticationFailure {
     /// Returns this error if `message` is the one-byte acknowledgment, and a generic credentials error otherwise.
-    fn or_malformed(self, message: &[u8], mechanism: Mechanism) -> AuthenticationFailure {
+    fn unless_malformed_ack(self, message: &[u8], mechanism: Mechanism) -> AuthenticationFailure {
         if message == oauth_bearer::ERROR_ACK {
             self
         } else {

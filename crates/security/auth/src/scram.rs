@@ -134,7 +134,7 @@ pub(crate) struct ClientFirst {
     /// The GS2 header: `n,,` or `n,a=NAME,`.
     header: String,
     /// The message without its header, which the proof covers.
-    bare: String,
+    client_first_bare: String,
     pub(crate) authorization_id: String,
     pub(crate) user: String,
     nonce: String,
@@ -151,7 +151,7 @@ impl ClientFirst {
         let nonce = bare.split(',').nth(1)?.strip_prefix("r=").filter(|nonce| is_valid_nonce(nonce))?;
         Some(ClientFirst {
             header: text[..text.len() - bare.len()].to_owned(),
-            bare: bare.to_owned(),
+            client_first_bare: bare.to_owned(),
             authorization_id: String::new(),
             user: user.to_owned(),
             nonce: nonce.to_owned(),
@@ -175,7 +175,14 @@ impl ClientFirst {
         }
         let is_token = parts.any(|extension| extension.eq_ignore_ascii_case(TOKEN_EXTENSION));
         let header = text[..text.len() - bare.len()].to_owned();
-        Some(ClientFirst { header, bare: bare.to_owned(), authorization_id, user, nonce: nonce.to_owned(), is_token })
+        Some(ClientFirst {
+            header,
+            client_first_bare: bare.to_owned(),
+            authorization_id,
+            user,
+            nonce: nonce.to_owned(),
+            is_token,
+        })
     }
 }
 
@@ -219,7 +226,7 @@ impl ScramChallenge {
         if binding != self.client_first.header.as_bytes() || nonce != self.nonce {
             return None;
         }
-        let signed = format!("{},{},{without_proof}", self.client_first.bare, self.message);
+        let signed = format!("{},{},{without_proof}", self.client_first.client_first_bare, self.message);
         let signature = self.hash.compute_hmac(&self.credential.stored_key, signed.as_bytes());
         let client_key = xor(&STANDARD.decode(proof).ok()?, &signature)?;
         let is_right: bool = self.hash.digest(&client_key).ct_eq(&self.credential.stored_key).into();
@@ -235,7 +242,7 @@ impl ScramChallenge {
 pub(crate) struct Client {
     hash: ScramHash,
     password: crate::Secret,
-    bare: String,
+    client_first_bare: String,
     nonce: String,
     /// The expected server-final message, set once the proof is sent.
     expected_server_final: Option<String>,
@@ -244,12 +251,18 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(hash: ScramHash, user: &str, password: &crate::Secret, is_token: bool, nonce: &str) -> Self {
         let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };
-        let bare = format!("n={},r={nonce}{extension}", escape(user));
-        Self { hash, password: password.clone(), bare, nonce: nonce.to_owned(), expected_server_final: None }
+        let client_first_bare = format!("n={},r={nonce}{extension}", escape(user));
+        Self {
+            hash,
+            password: password.clone(),
+            client_first_bare,
+            nonce: nonce.to_owned(),
+            expected_server_final: None,
+        }
     }
 
     pub(crate) fn client_first(&self) -> Vec<u8> {
-        format!("{GS2_HEADER_NO_BINDING}{}", self.bare).into_bytes()
+        format!("{GS2_HEADER_NO_BINDING}{}", self.client_first_bare).into_bytes()
     }
 
     /// Responds to the server-first message, or verifies the server-final message, which needs no response.
@@ -278,7 +291,7 @@ impl Client {
         }
         let salted = self.hash.salted_password(self.password.expose_secret(), &salt, iterations);
         let without_proof = format!("c={},r={nonce}", STANDARD.encode(GS2_HEADER_NO_BINDING));
-        let signed = format!("{},{text},{without_proof}", self.bare);
+        let signed = format!("{},{text},{without_proof}", self.client_first_bare);
         let client_key = self.hash.compute_hmac(&salted, b"Client Key");
         let signature = self.hash.compute_hmac(&self.hash.digest(&client_key), signed.as_bytes());
         let proof = xor(&client_key, &signature).expect("the key and signature should have the same length");

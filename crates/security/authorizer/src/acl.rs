@@ -196,7 +196,7 @@ impl fmt::Display for Resource<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Principal<'a> {
     /// The principal type: `User`, except for custom types.
-    pub resource_type: &'a str,
+    pub principal_type: &'a str,
     /// The user's name.
     pub name: &'a str,
 }
@@ -205,14 +205,14 @@ impl<'a> Principal<'a> {
     /// Parses `KIND:NAME`. The name may contain further colons.
     #[must_use]
     pub fn parse(text: &'a str) -> Option<Self> {
-        let (resource_type, name) = text.split_once(':')?;
-        Some(Self { resource_type, name })
+        let (principal_type, name) = text.split_once(':')?;
+        Some(Self { principal_type, name })
     }
 }
 
 impl fmt::Display for Principal<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.resource_type, self.name)
+        write!(f, "{}:{}", self.principal_type, self.name)
     }
 }
 

@@ -20,7 +20,7 @@ impl SuperUsers {
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let entries = text.split(';').map(str::trim).filter(|entry| !entry.is_empty());
         let known = |entry: &str| match Principal::parse(entry) {
-            Some(principal) if !principal.resource_type.is_empty() && !principal.name.is_empty() => {
+            Some(principal) if !principal.principal_type.is_empty() && !principal.name.is_empty() => {
                 Ok(Box::from(entry))
             }
             _ => Err(format!("invalid entry `{entry}` in super.users: expected KIND:NAME, such as User:admin")),
@@ -87,7 +87,7 @@ pub struct AuthorizationResult<'a> {
 pub struct Authorizer {
     super_users: Arc<SuperUsers>,
     allow_if_no_acl: bool,
-    by_type: BTreeMap<ResourceType, Index>,
+    index_by_type: BTreeMap<ResourceType, Index>,
 }
 
 impl Authorizer {
@@ -96,7 +96,7 @@ impl Authorizer {
     pub fn new(super_users: Arc<SuperUsers>, allow_if_no_acl: bool, acls: &[Arc<Acl>]) -> Self {
         let index_for =
             |kind: &ResourceType| (*kind, Index::from_acls(acls.iter().filter(|acl| acl.resource_type == *kind)));
-        Self { super_users, allow_if_no_acl, by_type: ResourceType::ALL.iter().map(index_for).collect() }
+        Self { super_users, allow_if_no_acl, index_by_type: ResourceType::ALL.iter().map(index_for).collect() }
     }
 
     /// Authorizes an action. A DENY ACL overrides every ALLOW ACL.
@@ -106,7 +106,7 @@ impl Authorizer {
             return AuthorizationResult { is_allowed: true, reason: AuthorizationReason::SuperUser };
         }
         let (mut has_acl, mut allowing) = (false, None);
-        for rules in self.by_type[&action.resource.resource_type].matching_rules(action.resource.name) {
+        for rules in self.index_by_type[&action.resource.resource_type].matching_rules(action.resource.name) {
             has_acl = true;
             for rule in rules.rules_for(action.principal).filter(|rule| rule_matches(rule, action)) {
                 match rule.acl.permission {
@@ -136,7 +136,7 @@ impl Authorizer {
     ) -> bool {
         // As in Kafka, a name that is unlikely to have an ACL probes the default result.
         let nameless = Action { principal, host, operation, resource: Resource { resource_type, name: "hardcode" } };
-        self.authorize(&nameless).is_allowed || self.by_type[&resource_type].allows_any(&nameless)
+        self.authorize(&nameless).is_allowed || self.index_by_type[&resource_type].allows_any(&nameless)
     }
 
     /// Returns the authorized operations for a resource as a bit field of `1 << code` (KIP-430).

@@ -55,12 +55,15 @@ fn s38_deny_overrides_allow() {
             assert!(is_allowed(&authorizer_with(&[&both[0]]), ALICE, Operation::Read, "orders"), "{both:?}");
         }
     }
-    let everyone = authorizer_with(&["allow User:alice ALL topic orders", "deny User:* WRITE topic orders"]);
+    let wildcard_deny = authorizer_with(&["allow User:alice ALL topic orders", "deny User:* WRITE topic orders"]);
     assert!(
-        !is_allowed(&everyone, ALICE, Operation::Write, "orders")
-            && is_allowed(&everyone, ALICE, Operation::Read, "orders")
+        !is_allowed(&wildcard_deny, ALICE, Operation::Write, "orders")
+            && is_allowed(&wildcard_deny, ALICE, Operation::Read, "orders")
     );
-    assert!(is_allowed(&everyone, "User:admin", Operation::Write, "orders"), "super users should always be allowed");
+    assert!(
+        is_allowed(&wildcard_deny, "User:admin", Operation::Write, "orders"),
+        "super users should always be allowed"
+    );
 }
 
 #[test]
@@ -90,8 +93,8 @@ fn star_is_a_wildcard_only_in_literal_patterns() {
 #[test]
 fn s40_allow_everyone_applies_only_to_resources_without_acls() {
     let acls = [acl("allow User:bob READ topic orders-*")];
-    for (everyone, open) in [(false, false), (true, true)] {
-        let authorizer = build_authorizer(&acls, everyone);
+    for (allow_if_no_acl, open) in [(false, false), (true, true)] {
+        let authorizer = build_authorizer(&acls, allow_if_no_acl);
         assert_eq!(is_allowed(&authorizer, ALICE, Operation::Read, "rides"), open);
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use types::Monotonic;
 
 /// The most that an active client can accumulate: one second's worth.
-const MAX_BALANCE_SPAN: Duration = Duration::from_secs(1);
+const MAX_BALANCE_DURATION: Duration = Duration::from_secs(1);
 /// The fraction of the refill that repays a loan, so that ten seconds' worth is repaid within a minute.
 const REPAYMENT_FRACTION: f64 = 1.0 / 6.0;
 
@@ -72,7 +72,7 @@ impl QuotaBudget {
 
 /// Returns the maximum balance and the maximum credit.
 fn limits(span: Duration, quota: f64) -> (f64, f64) {
-    let at_hand = MAX_BALANCE_SPAN.min(span);
+    let at_hand = MAX_BALANCE_DURATION.min(span);
     (quota * at_hand.as_secs_f64(), quota * (span - at_hand).as_secs_f64())
 }
 
@@ -90,19 +90,19 @@ mod tests {
     const SPAN: Duration = Duration::from_secs(10);
     const QUOTA: f64 = 1_000.0;
 
-    fn at(ms: i64) -> Monotonic {
+    fn at_ms(ms: i64) -> Monotonic {
         Monotonic(0).plus_millis(ms)
     }
 
     /// Returns the bytes sent in each second by a client that sends `amount` whenever it is not throttled. The client
     /// idles for `idle_ms` starting at `idle_at`.
     fn bytes_sent_per_second(amount: f64, idle_at: i64, idle_ms: i64) -> Vec<f64> {
-        let (mut budget, mut now_ms, mut sums) = (QuotaBudget::new_full(at(0), SPAN, QUOTA), 0, vec![0.0; 400]);
+        let (mut budget, mut now_ms, mut sums) = (QuotaBudget::new_full(at_ms(0), SPAN, QUOTA), 0, vec![0.0; 400]);
         while let Some(sum) =
             sums.get_mut(usize::try_from(now_ms / 1_000).expect("the second index should fit in usize"))
         {
             *sum += amount;
-            let wait = budget.spend(at(now_ms), SPAN, QUOTA, amount);
+            let wait = budget.spend(at_ms(now_ms), SPAN, QUOTA, amount);
             let before = now_ms;
             now_ms += 1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
             if before < idle_at && now_ms >= idle_at {
@@ -153,25 +153,25 @@ mod tests {
     /// Observed in Kafka 4.4.0: at 1,000 bytes per second, one request of 100,122 bytes is throttled for 90,122 ms.
     #[test]
     fn kafka_4_4_0_large_request_gets_a_ten_second_burst() {
-        let mut budget = QuotaBudget::new_full(at(0), SPAN, QUOTA);
-        assert_eq!(budget.spend(at(0), SPAN, QUOTA, 100_122.0).as_millis(), 90_122);
+        let mut budget = QuotaBudget::new_full(at_ms(0), SPAN, QUOTA);
+        assert_eq!(budget.spend(at_ms(0), SPAN, QUOTA, 100_122.0).as_millis(), 90_122);
         // The credit can be used once, and is regained by idling.
-        assert_eq!(budget.spend(at(91_000), SPAN, QUOTA, 2_000.0).as_secs(), 10);
-        assert!(budget.spend(at(200_000), SPAN, QUOTA, 10_000.0).is_zero());
+        assert_eq!(budget.spend(at_ms(91_000), SPAN, QUOTA, 2_000.0).as_secs(), 10);
+        assert!(budget.spend(at_ms(200_000), SPAN, QUOTA, 10_000.0).is_zero());
     }
 
     #[test]
     fn zero_quota_throttles_indefinitely() {
-        let mut budget = QuotaBudget::new_full(at(0), SPAN, 0.0);
-        assert_eq!(budget.spend(at(0), SPAN, 0.0, 1.0), Duration::MAX);
-        assert_eq!(budget.spend(at(1_000), SPAN, 10.0, 0.0), Duration::ZERO);
+        let mut budget = QuotaBudget::new_full(at_ms(0), SPAN, 0.0);
+        assert_eq!(budget.spend(at_ms(0), SPAN, 0.0, 1.0), Duration::MAX);
+        assert_eq!(budget.spend(at_ms(1_000), SPAN, 10.0, 0.0), Duration::ZERO);
     }
 
     #[test]
     fn budget_is_full_again_after_complete_refill() {
-        let mut budget = QuotaBudget::new_full(at(0), SPAN, QUOTA);
-        assert!(budget.spend(at(0), SPAN, QUOTA, 10_000.0).is_zero());
-        assert_eq!(budget.spend(at(0), SPAN, QUOTA, 500.0).as_millis(), 500);
-        assert!(!budget.is_full(at(19_000)) && budget.is_full(at(20_000)));
+        let mut budget = QuotaBudget::new_full(at_ms(0), SPAN, QUOTA);
+        assert!(budget.spend(at_ms(0), SPAN, QUOTA, 10_000.0).is_zero());
+        assert_eq!(budget.spend(at_ms(0), SPAN, QUOTA, 500.0).as_millis(), 500);
+        assert!(!budget.is_full(at_ms(19_000)) && budget.is_full(at_ms(20_000)));
     }
 }

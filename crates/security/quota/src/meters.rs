@@ -107,7 +107,7 @@ mod tests {
     use crate::{Entity, EntityKind, Quota, Table, Window};
     use types::Monotonic;
 
-    const WINDOW: Window = Window { samples: 11, sample_ms: 1_000 };
+    const WINDOW: Window = Window { num_samples: 11, sample_ms: 1_000 };
 
     fn meters(entity: &[(EntityKind, Option<&str>)]) -> QuotaMeters {
         let entity: Entity = entity.iter().map(|(kind, name)| (*kind, name.map(str::to_owned))).collect();

@@ -8,14 +8,14 @@ use types::Monotonic;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// `quota.window.num`.
-    pub samples: u32,
+    pub num_samples: u32,
     /// `quota.window.size.seconds`, in ms.
     pub sample_ms: u32,
 }
 
 impl Window {
     fn window_ms(self) -> i64 {
-        i64::from(self.samples) * i64::from(self.sample_ms)
+        i64::from(self.num_samples) * i64::from(self.sample_ms)
     }
 
     /// Returns the length of one sample.
@@ -27,7 +27,7 @@ impl Window {
     /// Returns the length of the whole window.
     #[must_use]
     pub fn duration(self) -> Duration {
-        Duration::from_millis(u64::from(self.samples) * u64::from(self.sample_ms))
+        Duration::from_millis(u64::from(self.num_samples) * u64::from(self.sample_ms))
     }
 }
 
@@ -79,7 +79,7 @@ fn age_ms(now: Monotonic, started_at: Monotonic) -> i64 {
 /// client's first request would look like a spike.
 fn effective_window_ms(elapsed_ms: i64, window: Window) -> i64 {
     let sample_ms = i64::from(window.sample_ms).max(1);
-    let missing = (i64::from(window.samples) - 1 - elapsed_ms / sample_ms).max(0);
+    let missing = (i64::from(window.num_samples) - 1 - elapsed_ms / sample_ms).max(0);
     (elapsed_ms + missing * sample_ms).max(sample_ms)
 }
 
@@ -89,9 +89,9 @@ mod tests {
     use std::time::Duration;
     use types::Monotonic;
 
-    const WINDOW: Window = Window { samples: 11, sample_ms: 1_000 };
+    const WINDOW: Window = Window { num_samples: 11, sample_ms: 1_000 };
 
-    fn at(ms: i64) -> Monotonic {
+    fn at_ms(ms: i64) -> Monotonic {
         Monotonic(0).plus_millis(ms)
     }
 
@@ -100,9 +100,9 @@ mod tests {
     #[test]
     fn kafka_4_4_0_one_large_request_throttles_for_minutes() {
         let mut rate = Rate::default();
-        rate.record(at(0), WINDOW, 100_122.0);
-        assert_eq!(rate.throttle_time(at(0), WINDOW, 1_000.0).as_millis(), 90_122);
-        assert!(rate.is_idle(at(11_000), WINDOW));
+        rate.record(at_ms(0), WINDOW, 100_122.0);
+        assert_eq!(rate.throttle_time(at_ms(0), WINDOW, 1_000.0).as_millis(), 90_122);
+        assert!(rate.is_idle(at_ms(11_000), WINDOW));
     }
 
     /// A client that honors its throttle time stays within its quota over a minute, regardless of request size.
@@ -111,9 +111,9 @@ mod tests {
         for request in [10.0, 700.0, 5_000.0] {
             let (mut rate, mut now_ms, mut sum) = (Rate::default(), 0, 0.0);
             while now_ms < 60_000 {
-                rate.record(at(now_ms), WINDOW, request);
+                rate.record(at_ms(now_ms), WINDOW, request);
                 sum += request;
-                let wait = rate.throttle_time(at(now_ms), WINDOW, 1_000.0);
+                let wait = rate.throttle_time(at_ms(now_ms), WINDOW, 1_000.0);
                 now_ms += 1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
             }
             // The first ten seconds' worth may be sent as a burst.
@@ -124,8 +124,8 @@ mod tests {
     #[test]
     fn zero_quota_throttles_indefinitely() {
         let mut rate = Rate::default();
-        assert_eq!(rate.throttle_time(at(0), WINDOW, 0.0), Duration::ZERO);
-        rate.record(at(0), WINDOW, 1.0);
-        assert_eq!(rate.throttle_time(at(0), WINDOW, 0.0), Duration::MAX);
+        assert_eq!(rate.throttle_time(at_ms(0), WINDOW, 0.0), Duration::ZERO);
+        rate.record(at_ms(0), WINDOW, 1.0);
+        assert_eq!(rate.throttle_time(at_ms(0), WINDOW, 0.0), Duration::MAX);
     }
 }

@@ -51,7 +51,7 @@ mod tests {
 
     const SPAN: Duration = Duration::from_secs(11);
 
-    fn at(ms: i64) -> Monotonic {
+    fn at_ms(ms: i64) -> Monotonic {
         Monotonic(0).plus_millis(ms)
     }
 
@@ -59,21 +59,21 @@ mod tests {
     /// creation is throttled.
     #[test]
     fn kafka_4_4_0_any_remaining_tokens_allow_a_mutation_of_any_size() {
-        let mut bucket = TokenBucket::new_full(at(0), SPAN, 1.0);
-        assert!(bucket.throttle_time(at(0), SPAN, 1.0).is_zero());
+        let mut bucket = TokenBucket::new_full(at_ms(0), SPAN, 1.0);
+        assert!(bucket.throttle_time(at_ms(0), SPAN, 1.0).is_zero());
         bucket.consume(100.0);
-        assert_eq!(bucket.throttle_time(at(0), SPAN, 1.0).as_secs(), 89);
-        assert_eq!(bucket.throttle_time(at(60_000), SPAN, 1.0).as_secs(), 29);
-        assert!(bucket.throttle_time(at(89_000), SPAN, 1.0).is_zero());
-        assert!(!bucket.is_full(at(89_000)) && bucket.is_full(at(100_000)));
+        assert_eq!(bucket.throttle_time(at_ms(0), SPAN, 1.0).as_secs(), 89);
+        assert_eq!(bucket.throttle_time(at_ms(60_000), SPAN, 1.0).as_secs(), 29);
+        assert!(bucket.throttle_time(at_ms(89_000), SPAN, 1.0).is_zero());
+        assert!(!bucket.is_full(at_ms(89_000)) && bucket.is_full(at_ms(100_000)));
     }
 
     #[test]
     fn zero_quota_throttles_until_the_quota_changes() {
-        let mut bucket = TokenBucket::new_full(at(0), SPAN, 0.0);
-        assert_eq!(bucket.throttle_time(at(0), SPAN, 0.0), Duration::ZERO);
+        let mut bucket = TokenBucket::new_full(at_ms(0), SPAN, 0.0);
+        assert_eq!(bucket.throttle_time(at_ms(0), SPAN, 0.0), Duration::ZERO);
         bucket.consume(10.0);
-        assert_eq!(bucket.throttle_time(at(5_000), SPAN, 0.0), Duration::MAX);
-        assert_eq!(bucket.throttle_time(at(5_000), SPAN, 10.0).as_secs(), 1);
+        assert_eq!(bucket.throttle_time(at_ms(5_000), SPAN, 0.0), Duration::MAX);
+        assert_eq!(bucket.throttle_time(at_ms(5_000), SPAN, 10.0).as_secs(), 1);
     }
 }

@@ -21,7 +21,7 @@ pub(crate) async fn get_audit_log(service: &Service, ctx: &UserContext, query: &
         )
     })?;
     // The audit log reveals as much about other users as the ACLs do.
-    if !ctx.admin.cluster_permissions().await?.allow(Operation::Describe) {
+    if !ctx.admin.cluster_authorized_operations().await?.allow(Operation::Describe) {
         return Err(HttpError::new(403, format!("{} is not authorized to DESCRIBE the cluster", ctx.user)));
     }
     let text = query.get("text").unwrap_or_default().to_lowercase();

@@ -80,7 +80,7 @@ impl DeadLetterOrigin {
 }
 
 /// Returns the source of a record, or `None` if it is not a dead-letter record.
-pub(crate) fn origin(headers: &Headers) -> Option<DeadLetterOrigin> {
+pub(crate) fn parse_origin(headers: &Headers) -> Option<DeadLetterOrigin> {
     // The framework whose headers come last is the one that dead-lettered it most recently.
     let last = headers.iter().rev().find_map(|(name, _)| framework_for(name))?;
     let value = |name: &str| {
@@ -110,7 +110,7 @@ fn framework_for(header: &str) -> Option<&'static DeadLetterHeaderNames> {
 
 #[cfg(test)]
 mod tests {
-    use super::{origin, original_headers};
+    use super::{original_headers, parse_origin};
     use crate::filter::Headers;
 
     fn headers(all: &[(&str, &[u8])]) -> Headers {
@@ -130,7 +130,7 @@ mod tests {
             ("kafka_dlt-exception-message", b"no such customer"),
         ]);
         dead_letter.push(("empty".to_owned(), None));
-        let found = origin(&dead_letter).expect("the record should be a dead-letter record");
+        let found = parse_origin(&dead_letter).expect("the record should be a dead-letter record");
         assert_eq!(
             (found.framework, &*found.topic, found.partition, found.offset),
             ("Spring", "orders", Some(2), Some(256))
@@ -151,7 +151,7 @@ mod tests {
             let named = |name: &str| format!("{prefix}{name}");
             let (topic, partition, offset) = (named("topic"), named("partition"), named("offset"));
             let dead_letter = headers(&[(&topic, b"orders"), (&partition, b"1"), (&offset, b"70")]);
-            let found = origin(&dead_letter).expect("the record should be a dead-letter record");
+            let found = parse_origin(&dead_letter).expect("the record should be a dead-letter record");
             assert_eq!(
                 (found.framework, &*found.topic, found.partition, found.offset),
                 (by, "orders", Some(1), Some(70))
@@ -163,9 +163,9 @@ mod tests {
 
     #[test]
     fn ordinary_records_are_not_dead_letters() {
-        assert_eq!(origin(&headers(&[("topic", b"x")])), None);
+        assert_eq!(parse_origin(&headers(&[("topic", b"x")])), None);
         assert_eq!(
-            origin(&headers(&[("__dlq.errors.group", b"g")])),
+            parse_origin(&headers(&[("__dlq.errors.group", b"g")])),
             None,
             "the headers do not identify a source topic"
         );

@@ -61,7 +61,7 @@ enum Operand {
 #[derive(Debug)]
 enum Test {
     IsNull,
-    Compare(Compare, Literal),
+    Compare(CompareOp, Literal),
     Contains(Box<Finder<'static>>),
     Matches(Regex),
 }
@@ -75,7 +75,7 @@ struct Literal {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Compare {
+enum CompareOp {
     Equal,
     NotEqual,
     Less,
@@ -97,11 +97,11 @@ impl Filter {
 
     /// Returns a filter that matches records with exactly this key.
     pub(crate) fn with_key(key: &str) -> Filter {
-        Filter(Expression::Test(Operand::Key(Vec::new()), Test::Compare(Compare::Equal, Literal::new(key))))
+        Filter(Expression::Test(Operand::Key(Vec::new()), Test::Compare(CompareOp::Equal, Literal::new(key))))
     }
 
     /// Returns a filter that matches records that all of `filters` match.
-    pub(crate) fn all(filters: Vec<Filter>) -> Filter {
+    pub(crate) fn all_of(filters: Vec<Filter>) -> Filter {
         Filter(Expression::All(filters.into_iter().map(|filter| filter.0).collect()))
     }
 
@@ -137,7 +137,7 @@ impl Expression {
             Expression::All(all) => all.iter().all(|one| one.evaluate(record)),
             Expression::Any(any) => any.iter().any(|one| one.evaluate(record)),
             Expression::Not(inner) => !inner.evaluate(record),
-            Expression::Test(operand, test) => operand.passes(record, test),
+            Expression::Test(operand, test) => operand.matches(record, test),
         }
     }
 
@@ -153,58 +153,58 @@ impl Expression {
 }
 
 impl Operand {
-    fn passes(&self, record: &DecodedRecord<'_>, test: &Test) -> bool {
+    fn matches(&self, record: &DecodedRecord<'_>, test: &Test) -> bool {
         match self {
-            Operand::Key(path) => passes_at_path(record.key.as_deref(), path, test),
-            Operand::Value(path) => passes_at_path(record.value.as_deref(), path, test),
+            Operand::Key(path) => matches_at_path(record.key.as_deref(), path, test),
+            Operand::Value(path) => matches_at_path(record.value.as_deref(), path, test),
             Operand::Header(name) => {
                 let headers = (record.headers)();
                 let mut named = headers.iter().filter(|(known, _)| known == name).peekable();
                 match named.peek() {
-                    None => test.passes_if_missing(),
-                    Some(_) => named.any(|(_, value)| passes_at_path(value.as_deref(), &[], test)),
+                    None => test.matches_if_missing(),
+                    Some(_) => named.any(|(_, value)| matches_at_path(value.as_deref(), &[], test)),
                 }
             }
             Operand::Anywhere => {
-                let passes = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| test.passes(bytes));
+                let passes = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| test.matches(bytes));
                 passes(record.key.as_deref())
                     || passes(record.value.as_deref())
                     || (record.headers)()
                         .iter()
-                        .any(|(name, value)| test.passes(name.as_bytes()) || passes(value.as_deref()))
+                        .any(|(name, value)| test.matches(name.as_bytes()) || passes(value.as_deref()))
             }
-            Operand::Partition => test.passes_integer(record.partition.into()),
-            Operand::Offset => test.passes_integer(record.offset),
-            Operand::Timestamp => test.passes_integer(record.timestamp),
-            Operand::Size => test.passes_integer(i64::try_from(record.size).unwrap_or(i64::MAX)),
+            Operand::Partition => test.matches_integer(record.partition.into()),
+            Operand::Offset => test.matches_integer(record.offset),
+            Operand::Timestamp => test.matches_integer(record.timestamp),
+            Operand::Size => test.matches_integer(i64::try_from(record.size).unwrap_or(i64::MAX)),
         }
     }
 }
 
-fn passes_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Test) -> bool {
-    let Some(bytes) = bytes else { return test.passes_if_missing() };
+fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Test) -> bool {
+    let Some(bytes) = bytes else { return test.matches_if_missing() };
     if path.is_empty() {
         return match test {
             // A binary integer is compared by its numeric value.
-            Test::Compare(..) => test.passes(to_plain_text(bytes).as_bytes()),
-            _ => test.passes(bytes),
+            Test::Compare(..) => test.matches(to_plain_text(bytes).as_bytes()),
+            _ => test.matches(bytes),
         };
     }
     let (mut exists, mut passes) = (false, false);
     json::select(bytes, path, &mut |found| {
         exists = true;
         passes |= match found {
-            b"null" => test.passes_if_missing(),
-            found => test.passes(json::text(found).as_bytes()),
+            b"null" => test.matches_if_missing(),
+            found => test.matches(json::text(found).as_bytes()),
         };
     });
-    if exists { passes } else { test.passes_if_missing() }
+    if exists { passes } else { test.matches_if_missing() }
 }
 
 /// Converts a whole key, value or header to text. JSON strings lose their quotes, and integers from Kafka's serializers
 /// become decimal digits.
 pub(crate) fn to_plain_text(bytes: &[u8]) -> Cow<'_, str> {
-    match (integer(bytes), bytes) {
+    match (decode_integer(bytes), bytes) {
         (Some(number), _) => Cow::Owned(number.to_string()),
         (None, [b'"', .., b'"']) => json::text(bytes),
         (None, _) => String::from_utf8_lossy(bytes),
@@ -212,7 +212,7 @@ pub(crate) fn to_plain_text(bytes: &[u8]) -> Cow<'_, str> {
 }
 
 /// Decodes 4 or 8 bytes as a big-endian integer, unless they are printable text.
-pub(crate) fn integer(bytes: &[u8]) -> Option<i64> {
+pub(crate) fn decode_integer(bytes: &[u8]) -> Option<i64> {
     let number = match bytes.len() {
         4 => i32::from_be_bytes(bytes.try_into().ok()?).into(),
         8 => i64::from_be_bytes(bytes.try_into().ok()?),
@@ -232,14 +232,14 @@ impl Test {
         match self {
             Test::Contains(finder) => Some(SubstringPrefilter { finder: (**finder).clone(), may_be_escaped: false }),
             // A number has several textual forms, and may also be binary.
-            Test::Compare(Compare::Equal, with) if !with.text.is_empty() && !with.is_number => {
+            Test::Compare(CompareOp::Equal, with) if !with.text.is_empty() && !with.is_number => {
                 Some(SubstringPrefilter { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
             }
             Test::IsNull | Test::Compare(..) | Test::Matches(_) => None,
         }
     }
 
-    fn passes(&self, text: &[u8]) -> bool {
+    fn matches(&self, text: &[u8]) -> bool {
         match self {
             Test::IsNull => false,
             Test::Contains(finder) => finder.find(text).is_some(),
@@ -248,16 +248,16 @@ impl Test {
         }
     }
 
-    fn passes_integer(&self, number: i64) -> bool {
+    fn matches_integer(&self, number: i64) -> bool {
         match self {
             Test::Compare(op, Literal { integer: Some(with), .. }) => op.evaluate(number.cmp(with)),
-            _ => self.passes(number.to_string().as_bytes()),
+            _ => self.matches(number.to_string().as_bytes()),
         }
     }
 
     /// Returns whether a missing or null value passes.
-    fn passes_if_missing(&self) -> bool {
-        matches!(self, Test::IsNull | Test::Compare(Compare::NotEqual, _))
+    fn matches_if_missing(&self) -> bool {
+        matches!(self, Test::IsNull | Test::Compare(CompareOp::NotEqual, _))
     }
 }
 
@@ -275,15 +275,15 @@ impl Literal {
     }
 }
 
-impl Compare {
+impl CompareOp {
     fn evaluate(self, order: Ordering) -> bool {
         match self {
-            Compare::Equal => order.is_eq(),
-            Compare::NotEqual => order.is_ne(),
-            Compare::Less => order.is_lt(),
-            Compare::LessOrEqual => order.is_le(),
-            Compare::Greater => order.is_gt(),
-            Compare::GreaterOrEqual => order.is_ge(),
+            CompareOp::Equal => order.is_eq(),
+            CompareOp::NotEqual => order.is_ne(),
+            CompareOp::Less => order.is_lt(),
+            CompareOp::LessOrEqual => order.is_le(),
+            CompareOp::Greater => order.is_gt(),
+            CompareOp::GreaterOrEqual => order.is_ge(),
         }
     }
 }

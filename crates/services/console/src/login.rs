@@ -69,13 +69,13 @@ async fn end(
     let (token, then) = service.pending_logins.end(oidc, &redirect_uri(service, request), state, code).await?;
     let credentials = Credentials::Bearer(token.token);
     service.users.find(Some(credentials.clone()), request.client_ip).await?;
-    let name = service.sessions.borrow_mut().create(Instant::now(), credentials, token.renewal);
+    let name = service.sessions.borrow_mut().create(Instant::now(), credentials, token.refresh);
     Ok(redirect_to(&then, set_cookie_header(Some(&name), request.is_secure)))
 }
 
 /// Refreshes a session's token shortly before it expires. Without a refresh token, the user must log in again.
 pub(crate) async fn renew(service: &Service, session: &str) {
-    let due = service.sessions.borrow_mut().renewal(Instant::now(), session);
+    let due = service.sessions.borrow_mut().take_due_refresh(Instant::now(), session);
     let (Some(oidc), Some(renewal)) = (&service.settings.oidc, due) else { return };
     match service.pending_logins.renew(oidc, &renewal).await {
         Ok(next) => service.sessions.borrow_mut().replace_token(session, next),

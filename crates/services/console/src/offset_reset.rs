@@ -74,7 +74,7 @@ impl OffsetResetTarget {
 
 pub(crate) async fn plan(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
     let target = OffsetResetTarget::read(&body["to"])?;
-    let (is_share, blocker) = state(ctx, group).await?;
+    let (is_share, blocked_reason) = state(ctx, group).await?;
     let committed = committed(ctx, group, is_share).await?;
     let partitions = selected_partitions(ctx, &body["topics"], &committed).await?;
     let requested: Vec<(&str, i32)> = partitions.iter().map(|tp| (tp.0.as_str(), tp.1)).collect();
@@ -106,7 +106,7 @@ pub(crate) async fn plan(ctx: &UserContext, group: &str, body: &Value) -> Handle
             "to": target.offset(&at).map(response::json_integer), "start": response::json_integer(at.start), "end": response::json_integer(at.end),
         })
     };
-    Ok(ok(&json!({"moves": partitions.iter().map(row).collect::<Vec<_>>(), "error_message": blocker})))
+    Ok(ok(&json!({"moves": partitions.iter().map(row).collect::<Vec<_>>(), "error_message": blocked_reason})))
 }
 
 /// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.
@@ -114,10 +114,10 @@ async fn state(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>),
     match ctx.admin.describe_group(group, false).await {
         Ok(found) => {
             let members = found.members.len();
-            let blocker = (members > 0).then(|| {
+            let blocked_reason = (members > 0).then(|| {
                 format!("{group} has {members} members: stop them first, or their commits would undo the offset reset")
             });
-            Ok((found.group_type == "share", blocker))
+            Ok((found.group_type == "share", blocked_reason))
         }
         // A new group starts with the offsets that are set here.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok((false, None)),
@@ -172,9 +172,9 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
             to => drop(set.insert(tp, to.as_i64().filter(|offset| *offset >= 0).ok_or_else(invalid)?)),
         }
     }
-    let (is_share, blocker) = state(ctx, group).await?;
-    if let Some(blocker) = blocker {
-        return Err(HttpError::new(409, blocker));
+    let (is_share, blocked_reason) = state(ctx, group).await?;
+    if let Some(blocked_reason) = blocked_reason {
+        return Err(HttpError::new(409, blocked_reason));
     }
     let count = set.len() + removed.len();
     if is_share {

@@ -91,17 +91,17 @@ struct PendingLogin {
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub(crate) token: Secret,
-    pub(crate) renewal: Option<TokenRenewal>,
+    pub(crate) refresh: Option<TokenRefresh>,
 }
 
 /// A refresh token and the time at which to use it.
 #[derive(Clone, Debug)]
-pub(crate) struct TokenRenewal {
+pub(crate) struct TokenRefresh {
     token: Secret,
     due_at: Instant,
 }
 
-impl TokenRenewal {
+impl TokenRefresh {
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         now >= self.due_at
     }
@@ -181,7 +181,7 @@ impl PendingLogins {
     }
 
     /// Exchanges a refresh token for a new token.
-    pub(crate) async fn renew(&self, oidc: &OidcConfig, renewal: &TokenRenewal) -> Result<Token, HttpError> {
+    pub(crate) async fn renew(&self, oidc: &OidcConfig, renewal: &TokenRefresh) -> Result<Token, HttpError> {
         let body = encode_form(&[
             ("grant_type", "refresh_token"),
             ("refresh_token", renewal.token.expose_secret()),
@@ -231,8 +231,8 @@ fn token(response: &Value, before: Option<&Secret>) -> Result<Token, HttpError> 
         .map_or(DEFAULT_TOKEN_LIFETIME, Duration::from_secs)
         .saturating_sub(REFRESH_MARGIN);
     let next = text("refresh_token").map(Secret::new).or_else(|| before.cloned());
-    let renewal = next.map(|token| TokenRenewal { token, due_at: Instant::now() + lifetime });
-    Ok(Token { token: Secret::new(token), renewal })
+    let refresh = next.map(|token| TokenRefresh { token, due_at: Instant::now() + lifetime });
+    Ok(Token { token: Secret::new(token), refresh })
 }
 
 /// Returns `then` if it is a local path, and `/` otherwise, to prevent open redirects.

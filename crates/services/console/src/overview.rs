@@ -139,7 +139,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn partitions_with_the_same_cause_share_one_note() {
+    fn partitions_with_the_same_cause_share_one_notice() {
         let problem = |number: usize| HealthProblem {
             subject: format!("rides-{number}"),
             reason: "is under-replicated: broker 3 does not serve".to_owned(),
@@ -176,7 +176,7 @@ mod tests {
                 .expect("text")
                 .contains("no member")
         );
-        let notices = reader("g", "Stable", &lag(5, "falling_behind")).expect("told");
-        assert_eq!(notices["text"], "has a lag of 5 records and is falling behind by 3 s per minute");
+        let notice = reader("g", "Stable", &lag(5, "falling_behind")).expect("told");
+        assert_eq!(notice["text"], "has a lag of 5 records and is falling behind by 3 s per minute");
     }
 }

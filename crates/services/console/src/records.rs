@@ -138,7 +138,7 @@ fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &Re
         rendered
     };
     let headers = renderer.headers(record);
-    let origin = dead_letters::origin(&headers).map(|origin| {
+    let origin = dead_letters::parse_origin(&headers).map(|origin| {
         json!({
             "framework": origin.framework, "topic": origin.topic, "partition": origin.partition,
             "offset": origin.offset.map(response::json_integer), "reason": origin.reason,

@@ -1,6 +1,6 @@
 //! Formats keys, values and headers for display. Bytes become text without being parsed as numbers along the way.
 
-use crate::filter::{DecodedRecord, Headers, integer};
+use crate::filter::{DecodedRecord, Headers, decode_integer};
 use crate::mask::TopicMasks;
 use crate::{dead_letters, json, response};
 use base64::Engine;
@@ -52,7 +52,7 @@ impl<'a> DecodedField<'a> {
         let format = self.format();
         let text = match format {
             "binary" => Cow::Owned(to_hex(&self.bytes[..self.bytes.len().min(bytes_max / 2)])),
-            "integer" => Cow::Owned(integer(&self.bytes).unwrap_or_default().to_string()),
+            "integer" => Cow::Owned(decode_integer(&self.bytes).unwrap_or_default().to_string()),
             _ => utf8_prefix(&self.bytes, bytes_max),
         };
         json!({"format": format, "text": text, "bytes": self.bytes.len(), "is_truncated": self.bytes.len() > bytes_max})
@@ -78,7 +78,7 @@ impl<'a> DecodedField<'a> {
 
 /// Guesses the format of bytes that have no schema.
 fn guess_format(bytes: &[u8]) -> &'static str {
-    if integer(bytes).is_some() {
+    if decode_integer(bytes).is_some() {
         return "integer";
     }
     let is_odd = |c: char| c.is_control() && !c.is_whitespace();
@@ -221,7 +221,7 @@ impl RecordRenderer<'_> {
             "key": key.map(|part| part.preview()),
             "value": value.as_ref().map(DecodedField::preview),
             "kind": value.as_ref().and_then(payload_label),
-            "is_dead_letter": record.headers().next().is_some() && dead_letters::origin(&self.headers(record)).is_some(),
+            "is_dead_letter": record.headers().next().is_some() && dead_letters::parse_origin(&self.headers(record)).is_some(),
             "headers": record.headers().count(),
             "bytes": record.size(),
         })
@@ -238,7 +238,7 @@ mod tests {
     use super::{DecodedField, payload_label};
     use std::borrow::Cow;
 
-    fn part(bytes: &[u8]) -> DecodedField<'_> {
+    fn decoded_field(bytes: &[u8]) -> DecodedField<'_> {
         DecodedField::without_schema(Cow::Borrowed(bytes))
     }
 
@@ -257,19 +257,19 @@ mod tests {
             (&[0, 159, 146, 150, 7], "binary"),
             (b"a\0b", "binary"),
         ] {
-            assert_eq!(part(bytes).format(), format, "{bytes:?}");
+            assert_eq!(decoded_field(bytes).format(), format, "{bytes:?}");
         }
-        assert_eq!(part(&[0, 0, 0, 7]).preview()["text"], "7");
+        assert_eq!(decoded_field(&[0, 0, 0, 7]).preview()["text"], "7");
     }
 
     #[test]
     fn preview_ends_on_a_character_boundary() {
         let text = "\u{eb}".repeat(1_000);
-        let view = part(text.as_bytes()).preview();
+        let view = decoded_field(text.as_bytes()).preview();
         assert_eq!(view["text"].as_str().map(str::len), Some(600));
         assert_eq!((view["bytes"].as_u64(), view["is_truncated"].as_bool()), (Some(2_000), Some(true)));
         let odd = format!("a{text}");
-        assert!(!part(odd.as_bytes()).preview()["text"].as_str().expect("text").contains('\u{fffd}'));
+        assert!(!decoded_field(odd.as_bytes()).preview()["text"].as_str().expect("text").contains('\u{fffd}'));
     }
 
     #[test]
@@ -283,7 +283,7 @@ mod tests {
             (r#"{"a":1}"#, None),
             ("hello", None),
         ] {
-            assert_eq!(payload_label(&part(value.as_bytes())), name, "{value}");
+            assert_eq!(payload_label(&decoded_field(value.as_bytes())), name, "{value}");
         }
     }
 }

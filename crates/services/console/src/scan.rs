@@ -22,7 +22,7 @@ pub(crate) struct PartitionScan {
 
 impl PartitionScan {
     /// Creates a scan from the newest offset backward, starting with a window of `first` offsets.
-    pub(crate) fn backwards(offsets: Range<i64>, first: i64) -> PartitionScan {
+    pub(crate) fn new_backward(offsets: Range<i64>, first: i64) -> PartitionScan {
         PartitionScan { remaining: offsets, window: first.max(1) }
     }
 
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn windows_cover_every_offset_once() {
-        let mut walk = PartitionScan::backwards(5..10_000, 50);
+        let mut walk = PartitionScan::new_backward(5..10_000, 50);
         let (mut end, mut sizes) = (10_000, Vec::new());
         while let Some(window) = walk.next() {
             assert_eq!(window.end, end);
@@ -90,12 +90,12 @@ mod tests {
         }
         assert_eq!(end, 5);
         assert_eq!(sizes, [50, 400, 3_200, 6_345], "windows should grow gradually");
-        assert_eq!(PartitionScan::backwards(5..5, 50).next(), None);
+        assert_eq!(PartitionScan::new_backward(5..5, 50).next(), None);
     }
 
     #[test]
     fn window_shrinks_for_large_records() {
-        let mut walk = PartitionScan::backwards(0..1_000, 50);
+        let mut walk = PartitionScan::new_backward(0..1_000, 50);
         let window = walk.next().expect("there should be a first window");
         walk.has_read(&window, 800 << 20);
         assert_eq!(walk.next(), Some(946..950));

@@ -178,7 +178,7 @@ impl Search<'_> {
     async fn read(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), SearchAbort> {
         let first = i64::try_from(self.criteria.limit).unwrap_or(i64::MAX);
         for (partition, range) in ranges {
-            let mut scan = PartitionScan::backwards(range, first);
+            let mut scan = PartitionScan::new_backward(range, first);
             if let Some(window) = scan.next() {
                 self.consumer.assign(self.topic, partition, Start::Offset(window.start)).await?;
                 self.partitions

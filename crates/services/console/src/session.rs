@@ -4,7 +4,7 @@
 //! minute (`schema_registry::Users`), so a password change ends the session. This module does no I/O, except that
 //! session IDs come from the system's random source.
 
-use crate::oidc::{Token, TokenRenewal};
+use crate::oidc::{Token, TokenRefresh};
 use auth::Credentials;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -24,19 +24,19 @@ struct Session {
     credentials: Credentials,
     last_used: Instant,
     /// The refresh token, for sessions from an identity provider.
-    renewal: Option<TokenRenewal>,
+    refresh: Option<TokenRefresh>,
 }
 
 impl Sessions {
     /// Creates a session and returns its ID. Evicts the least recently used session if the limit is reached.
-    pub(crate) fn create(&mut self, now: Instant, credentials: Credentials, renewal: Option<TokenRenewal>) -> String {
+    pub(crate) fn create(&mut self, now: Instant, credentials: Credentials, refresh: Option<TokenRefresh>) -> String {
         self.0.retain(|_, session| now.duration_since(session.last_used) < IDLE_MAX);
         if self.0.len() >= SESSIONS_MAX {
             let oldest = self.0.iter().min_by_key(|(_, session)| session.last_used).map(|(name, _)| name.clone());
             oldest.and_then(|name| self.0.remove(&name));
         }
         let name = network::random_hex();
-        self.0.insert(name.clone(), Session { credentials, last_used: now, renewal });
+        self.0.insert(name.clone(), Session { credentials, last_used: now, refresh });
         name
     }
 
@@ -49,15 +49,15 @@ impl Sessions {
 
     /// Takes the session's refresh token if a refresh is due. Only one caller gets it; other requests continue with the
     /// old token.
-    pub(crate) fn renewal(&mut self, now: Instant, name: &str) -> Option<TokenRenewal> {
-        self.0.get_mut(name)?.renewal.take_if(|renewal| renewal.is_due(now))
+    pub(crate) fn take_due_refresh(&mut self, now: Instant, name: &str) -> Option<TokenRefresh> {
+        self.0.get_mut(name)?.refresh.take_if(|renewal| renewal.is_due(now))
     }
 
     /// Replaces the session's token after a refresh.
     pub(crate) fn replace_token(&mut self, name: &str, next: Token) {
         if let Some(session) = self.0.get_mut(name) {
             session.credentials = Credentials::Bearer(next.token);
-            session.renewal = next.renewal;
+            session.refresh = next.refresh;
         }
     }
 

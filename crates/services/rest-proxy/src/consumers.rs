@@ -299,7 +299,7 @@ impl Instance {
             ("POST", ["subscription"]) => self.subscribe(proxy, request.body).await,
             ("GET", ["subscription"]) => Ok(Reply::ok(json!({"topics": self.reader.topics()}))),
             ("DELETE", ["subscription"]) => self.stop().await.map(|()| Reply::no_content()),
-            ("POST", ["assignments"]) => self.assign(proxy, partitions(request.body, "partitions")?).await,
+            ("POST", ["assignments"]) => self.assign(proxy, parse_partitions(request.body, "partitions")?).await,
             ("GET", ["assignments"]) => {
                 let assigned =
                     self.partitions.iter().map(|(topic, partition)| json!({"topic": topic, "partition": partition}));
@@ -313,7 +313,7 @@ impl Instance {
             }
             ("POST", ["positions", end @ ("beginning" | "end")]) => {
                 let start = if *end == "end" { Start::Latest } else { Start::Earliest };
-                for tp in partitions(request.body, "partitions")? {
+                for tp in parse_partitions(request.body, "partitions")? {
                     self.seek(tp, start).await?;
                 }
                 Ok(Reply::no_content())
@@ -380,7 +380,7 @@ impl Instance {
             Reader::Assigned(consumer) if self.partitions.contains(&tp) => {
                 consumer.assign(&tp.0, tp.1, start).await?;
                 self.read.remove(&tp);
-                self.buffered.retain(|held| held.topic_partition != tp);
+                self.buffered.retain(|record| record.topic_partition != tp);
                 Ok(())
             }
             Reader::Idle | Reader::Assigned(_) => {
@@ -447,38 +447,38 @@ impl Instance {
     /// one, and is then skipped.
     async fn respond_with_records(&mut self, proxy: &Proxy, bytes_max: usize) -> Result<Reply, ProxyError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        while let Some(held) = self.buffered.pop_front() {
-            let size = held.key.0.as_ref().map_or(0, Vec::len) + held.value.0.as_ref().map_or(0, Vec::len);
+        while let Some(record) = self.buffered.pop_front() {
+            let size = record.key.0.as_ref().map_or(0, Vec::len) + record.value.0.as_ref().map_or(0, Vec::len);
             if !found.is_empty() && bytes + size > bytes_max {
-                self.buffered.push_front(held);
+                self.buffered.push_front(record);
                 break;
             }
-            match self.decode(proxy, &held).await {
+            match self.decode(proxy, &record).await {
                 Ok(decoded) => found.push(decoded),
                 Err(_) if !found.is_empty() => {
-                    self.buffered.push_front(held);
+                    self.buffered.push_front(record);
                     break;
                 }
                 Err(failure) => {
                     match failure.code() {
-                        UNREADABLE_RECORD_CODE => drop(self.read.insert(held.topic_partition, held.offset + 1)),
+                        UNREADABLE_RECORD_CODE => drop(self.read.insert(record.topic_partition, record.offset + 1)),
                         // The schemas are unavailable, so keep the record for a later request.
-                        _ => self.buffered.push_front(held),
+                        _ => self.buffered.push_front(record),
                     }
                     return Err(failure);
                 }
             }
-            self.read.insert(held.topic_partition, held.offset + 1);
+            self.read.insert(record.topic_partition, record.offset + 1);
             bytes += size;
         }
         Ok(Reply::ok(Value::Array(found)))
     }
 
-    async fn decode(&self, proxy: &Proxy, held: &BufferedRecord) -> Result<Value, ProxyError> {
-        let key = proxy.decode(self.settings.format, held.key.0.as_deref(), held.key.1.as_deref()).await?;
-        let value = proxy.decode(self.settings.format, held.value.0.as_deref(), held.value.1.as_deref()).await?;
-        let (topic, partition) = &held.topic_partition;
-        Ok(json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": held.offset}))
+    async fn decode(&self, proxy: &Proxy, record: &BufferedRecord) -> Result<Value, ProxyError> {
+        let key = proxy.decode(self.settings.format, record.key.0.as_deref(), record.key.1.as_deref()).await?;
+        let value = proxy.decode(self.settings.format, record.value.0.as_deref(), record.value.1.as_deref()).await?;
+        let (topic, partition) = &record.topic_partition;
+        Ok(json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": record.offset}))
     }
 
     /// Commits the returned records if auto-commit is enabled.
@@ -506,7 +506,7 @@ impl Instance {
 
     async fn committed(&self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
         let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
-        let requested = partitions(body, "partitions")?;
+        let requested = parse_partitions(body, "partitions")?;
         let offsets = requested.into_iter().filter_map(|tp| {
             let known = committed.get(&tp)?;
             Some(json!({"topic": tp.0, "partition": tp.1, "offset": known.offset, "metadata": known.metadata}))
@@ -534,20 +534,20 @@ fn mutually_exclusive_error() -> ProxyError {
     ProxyError::new(40903, "Illegal state: Subscription to topics, partitions and pattern are mutually exclusive")
 }
 
-fn topic_partition(json: &Value) -> Result<TopicPartition, ProxyError> {
+fn parse_topic_partition(json: &Value) -> Result<TopicPartition, ProxyError> {
     let partition = json.get("partition").and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
     let tp = json.get("topic").and_then(Value::as_str).map(str::to_owned).zip(partition);
     tp.ok_or_else(|| ProxyError::new(422, "each partition must have `topic` and `partition` fields"))
 }
 
-fn partitions(body: &Value, name: &str) -> Result<Vec<TopicPartition>, ProxyError> {
-    body.get(name).and_then(Value::as_array).into_iter().flatten().map(topic_partition).collect()
+fn parse_partitions(body: &Value, name: &str) -> Result<Vec<TopicPartition>, ProxyError> {
+    body.get(name).and_then(Value::as_array).into_iter().flatten().map(parse_topic_partition).collect()
 }
 
 fn offsets(body: &Value) -> Result<Vec<(TopicPartition, i64)>, ProxyError> {
     let offset = |json: &Value| {
         let offset = json.get("offset").and_then(Value::as_i64);
-        Ok((topic_partition(json)?, offset.ok_or_else(|| ProxyError::new(422, "`offset` is missing"))?))
+        Ok((parse_topic_partition(json)?, offset.ok_or_else(|| ProxyError::new(422, "`offset` is missing"))?))
     };
     body.get("offsets").and_then(Value::as_array).into_iter().flatten().map(offset).collect()
 }

@@ -145,7 +145,7 @@ impl Proxy {
                 return Err(ProxyError::new(42205, format!("Invalid schema: {description}")));
             }
             // The schema is usually registered already, so avoid the write.
-            if state.look_up(&subject, &schema, false, false).is_err() {
+            if state.lookup_schema(&subject, &schema, false, false).is_err() {
                 let change = Change::Register { subject: subject.clone(), schema: schema.clone(), normalize: false };
                 let to_error = |reason: schema_formats::registry::RegistryError| {
                     ProxyError::new(
@@ -156,7 +156,7 @@ impl Proxy {
                 schemas.change(change).await.map_err(to_error)?;
             }
             let state = schemas.read().await?;
-            let found = state.look_up(&subject, &schema, false, false)?;
+            let found = state.lookup_schema(&subject, &schema, false, false)?;
             let version = found["version"].as_i64().and_then(|version| i32::try_from(version).ok());
             return lookup_schema(&state, &subject, version.map_or(VersionSelector::Latest, VersionSelector::Number));
         }

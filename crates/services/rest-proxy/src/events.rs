@@ -62,7 +62,7 @@ impl TopicTailer {
             Some("beginning") => Start::Earliest,
             offset => Start::Offset(parse_number_param("from", offset)?.unwrap_or_default()),
         };
-        let seen = request.last_event_id().map(positions).unwrap_or_default();
+        let seen = request.last_event_id().map(parse_event_id).unwrap_or_default();
         let described = proxy.admin.describe_topic(topic).await?;
         let partitions = described.partitions.iter().map(|partition| partition.partition);
         let partitions: Vec<i32> =
@@ -105,12 +105,12 @@ impl TopicTailer {
     }
 
     async fn send_records(&mut self, proxy: &Proxy, records: &PartitionRecords, events: &BodySender) -> Option<()> {
-        let mut held = Vec::new();
+        let mut buffered = Vec::new();
         let read = records.for_each(&mut |record| {
-            held.push(BufferedRecord::new(records.partition, record));
+            buffered.push(BufferedRecord::new(records.partition, record));
             ControlFlow::Continue(())
         });
-        for record in held {
+        for record in buffered {
             self.positions.insert(record.partition, record.offset + 1);
             let key =
                 proxy.decode_to_json(record.key.0.as_deref(), record.key.1.as_deref(), &mut self.schemas_read).await;
@@ -153,7 +153,7 @@ fn event(positions: &BTreeMap<i32, i64>, data: &Value) -> String {
 }
 
 /// Parses the offsets in an event ID, ignoring malformed entries.
-fn positions(id: &str) -> BTreeMap<i32, i64> {
+fn parse_event_id(id: &str) -> BTreeMap<i32, i64> {
     let pair = |pair: &str| {
         let (partition, offset) = pair.split_once(':')?;
         Some((partition.trim().parse().ok()?, offset.parse().ok().filter(|offset| *offset >= 0)?))
@@ -163,7 +163,7 @@ fn positions(id: &str) -> BTreeMap<i32, i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{event, positions};
+    use super::{event, parse_event_id};
     use serde_json::json;
     use std::collections::BTreeMap;
 
@@ -172,7 +172,7 @@ mod tests {
         let next = BTreeMap::from([(0, 7), (2, 0)]);
         let text = event(&next, &json!({"value": "two\nlines"}));
         assert_eq!(text, "id: 0:7,2:0\ndata: {\"value\":\"two\\nlines\"}\n\n");
-        assert_eq!(positions("0:7,2:0"), next);
-        assert_eq!(positions("x,1:-5,3:4"), BTreeMap::from([(3, 4)]));
+        assert_eq!(parse_event_id("0:7,2:0"), next);
+        assert_eq!(parse_event_id("x,1:-5,3:4"), BTreeMap::from([(3, 4)]));
     }
 }

@@ -56,7 +56,7 @@ struct ProduceStream<'a> {
 impl ProduceStream<'_> {
     /// Processes the body to its end. Returns `None` if the client disconnects.
     async fn run(&mut self, request: &mut Request) -> Option<()> {
-        let mut held: Vec<u8> = Vec::new();
+        let mut buffer: Vec<u8> = Vec::new();
         loop {
             let chunk = match request.chunk().await {
                 Ok(chunk) => chunk,
@@ -66,13 +66,13 @@ impl ProduceStream<'_> {
             };
             let is_end = chunk.is_none();
             let chunk = chunk.unwrap_or_default();
-            held.extend_from_slice(&chunk);
+            buffer.extend_from_slice(&chunk);
             // No object ends in this chunk, so avoid reparsing a large object for each of its chunks.
-            if !is_end && !chunk.contains(&b'}') && held.len() < OBJECT_BYTES_MAX {
+            if !is_end && !chunk.contains(&b'}') && buffer.len() < OBJECT_BYTES_MAX {
                 continue;
             }
-            let (objects, consumed, error) = read(&held, is_end);
-            held.drain(..consumed);
+            let (objects, consumed, error) = read(&buffer, is_end);
+            buffer.drain(..consumed);
             for object in objects {
                 self.process_object(&object).await?;
             }
@@ -83,7 +83,7 @@ impl ProduceStream<'_> {
                     .await;
             }
             self.flush().await?;
-            request.release_chunks(&held);
+            request.release_chunks(&buffer);
             if is_end {
                 return Some(());
             }
@@ -225,10 +225,10 @@ impl ProduceStream<'_> {
     }
 }
 
-/// Parses the complete objects at the start of `held`. Returns them, the bytes consumed, and any syntax error. An
+/// Parses the complete objects at the start of `buffer`. Returns them, the bytes consumed, and any syntax error. An
 /// incomplete last object is not an error unless `is_end` is set or it is too large.
-fn read(held: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
-    let mut objects = serde_json::Deserializer::from_slice(held).into_iter::<Value>();
+fn read(buffer: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
+    let mut objects = serde_json::Deserializer::from_slice(buffer).into_iter::<Value>();
     let (mut read, mut consumed) = (Vec::new(), 0);
     loop {
         match objects.next() {
@@ -236,7 +236,7 @@ fn read(held: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
                 consumed = objects.byte_offset();
                 read.push(object);
             }
-            Some(Err(error)) if error.is_eof() && !is_end && held.len() - consumed < OBJECT_BYTES_MAX => {
+            Some(Err(error)) if error.is_eof() && !is_end && buffer.len() - consumed < OBJECT_BYTES_MAX => {
                 return (read, consumed, None);
             }
             Some(Err(error)) => return (read, consumed, Some(error.to_string())),
@@ -283,9 +283,9 @@ mod tests {
 
     #[test]
     fn objects_are_parsed_as_soon_as_they_are_complete() {
-        let held = br#"{"a": 1}{"a": 2} {"a": "#;
-        assert_eq!(read(held, false), (vec![json!({"a": 1}), json!({"a": 2})], 16, None));
-        let (objects, consumed, error) = read(held, true);
+        let buffer = br#"{"a": 1}{"a": 2} {"a": "#;
+        assert_eq!(read(buffer, false), (vec![json!({"a": 1}), json!({"a": 2})], 16, None));
+        let (objects, consumed, error) = read(buffer, true);
         assert_eq!((objects.len(), consumed, error.is_some()), (2, 16, true), "the body ended inside an object");
         let (objects, _, error) = read(br#"{"a": 1} x {"a": 2}"#, false);
         assert_eq!((objects.len(), error.is_some()), (1, true), "nothing should be parsed after a syntax error");

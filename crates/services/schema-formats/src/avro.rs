@@ -27,7 +27,7 @@ const MAX_DEPTH: usize = 100;
 /// An Avro schema, with its own named types and those of its references.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    names: Vec<Named>,
+    names: Vec<NamedType>,
     /// The number of leading entries in `names` that come from references.
     imported_count: usize,
     root: Node,
@@ -58,7 +58,7 @@ enum Kind {
 }
 
 #[derive(Clone, Debug)]
-struct Named {
+struct NamedType {
     name: Name,
     doc: Option<String>,
     aliases: Vec<Name>,

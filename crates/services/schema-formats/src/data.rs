@@ -128,7 +128,7 @@ mod tests {
 
     /// Regression test: the last digit of such a number used to change on each round trip.
     #[test]
-    fn long_numbers_are_stable_across_round_trips() {
+    fn large_numbers_are_stable_across_round_trips() {
         let schema = Schema::parse(SchemaType::Json, "{}", &[]).expect("the schema should parse");
         let text = format!("[1{}.5]", "6".repeat(128));
         let read = schema.decode(text.as_bytes(), JsonForm::HumanReadable).expect("JSON");

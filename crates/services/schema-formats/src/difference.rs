@@ -2,18 +2,18 @@
 
 /// The labels for the reader and writer in messages. One is the new schema and the other is the old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoleLabels {
+pub struct ReaderWriterLabels {
     /// The schema that data is read with.
     pub reader: &'static str,
     /// The schema that data was written with.
     pub writer: &'static str,
 }
 
-impl RoleLabels {
+impl ReaderWriterLabels {
     /// The new schema reads what the old one wrote.
-    pub const BACKWARD: RoleLabels = RoleLabels { reader: "new", writer: "old" };
+    pub const BACKWARD: ReaderWriterLabels = ReaderWriterLabels { reader: "new", writer: "old" };
     /// The old schema reads what the new one writes.
-    pub const FORWARD: RoleLabels = RoleLabels { reader: "old", writer: "new" };
+    pub const FORWARD: ReaderWriterLabels = ReaderWriterLabels { reader: "old", writer: "new" };
 }
 
 /// One reason why a reader's schema cannot read all that a writer's schema allows.

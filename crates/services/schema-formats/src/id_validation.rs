@@ -11,11 +11,11 @@ pub type SchemaIdValidator = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 /// Creates a validator for a topic whose keys, values or both must reference a schema.
 #[must_use]
 pub fn schema_id_validator(state: State, topic: &str, (keys, values): (bool, bool)) -> SchemaIdValidator {
-    let part = |is_enabled: bool, purpose: &'static str, header: &'static str| {
+    let part = |is_enabled: bool, key_or_value: &'static str, header: &'static str| {
         is_enabled.then(|| SubjectValidator {
-            purpose,
+            key_or_value,
             header,
-            subject: state.subject_for_topic(topic, purpose),
+            subject: state.subject_for_topic(topic, key_or_value),
             last_valid_id: None,
         })
     };
@@ -29,7 +29,7 @@ pub fn schema_id_validator(state: State, topic: &str, (keys, values): (bool, boo
 
 /// Validation state for either keys or values.
 struct SubjectValidator {
-    purpose: &'static str,
+    key_or_value: &'static str,
     header: &'static str,
     subject: String,
     /// The last valid ID. Records in a batch usually share one.
@@ -44,13 +44,14 @@ impl SubjectValidator {
         }
         let mut headers = record.headers();
         let guid = headers.find(|(name, _)| name == self.header).and_then(|(_, value)| wire::split_header_guid(value?));
-        let SubjectValidator { purpose, subject, .. } = self;
+        let SubjectValidator { key_or_value, subject, .. } = self;
         if let Some((guid, _)) = guid {
             let is_known = state.schema_by_guid(&guid.to_string()).is_ok_and(|(_, ids)| {
                 ids.iter().any(|(context, id)| context_of(subject) == context && state.has(subject, *id))
             });
-            return (!is_known)
-                .then(|| format!("the {purpose} uses schema {guid}, which is not registered under subject {subject}"));
+            return (!is_known).then(|| {
+                format!("the {key_or_value} uses schema {guid}, which is not registered under subject {subject}")
+            });
         }
         match found {
             Some(id) if state.has(subject, id) => {
@@ -58,9 +59,9 @@ impl SubjectValidator {
                 None
             }
             Some(id) => {
-                Some(format!("the {purpose} uses schema ID {id}, which is not registered under subject {subject}"))
+                Some(format!("the {key_or_value} uses schema ID {id}, which is not registered under subject {subject}"))
             }
-            None => Some(format!("the {purpose} has no schema ID, but must use a schema from subject {subject}")),
+            None => Some(format!("the {key_or_value} has no schema ID, but must use a schema from subject {subject}")),
         }
     }
 }

@@ -18,7 +18,7 @@ mod schema;
 mod text;
 pub mod wire;
 
-pub use difference::{Difference, RoleLabels};
+pub use difference::{Difference, ReaderWriterLabels};
 pub use id_validation::{SchemaIdValidator, schema_id_validator};
 pub use parsing::{Import, Invalid};
 pub use schema::{Schema, SchemaType};

@@ -65,7 +65,7 @@ impl Schema {
 
     /// Returns the base64 FileDescriptorProto, which Confluent's clients request with `format=serialized`.
     #[must_use]
-    pub fn to_serialized(&self) -> String {
+    pub fn to_base64_descriptor(&self) -> String {
         let described = describe::described(&self.file, self.root_file.file_descriptor_proto());
         STANDARD.encode(described.encode_to_vec())
     }

@@ -170,19 +170,19 @@ impl Router<'_> {
     }
 
     fn list_filter(&self) -> Result<ListFilter, RegistryError> {
-        let parsed = self.request;
-        let prefix = parsed.query("subjectPrefix");
+        let request = self.request;
+        let prefix = request.query("subjectPrefix");
         let prefix = match self.context {
             Some(context) => Some(format!(":{}:{}", context.trim_matches(':'), prefix.unwrap_or_default())),
             None => prefix.map(str::to_owned),
         };
         Ok(ListFilter {
             prefix,
-            deleted: parsed.bool_param("deleted"),
-            deleted_only: parsed.bool_param("deletedOnly"),
-            latest_only: parsed.bool_param("latestOnly"),
-            offset: parsed.number_param("offset")?.unwrap_or(0),
-            limit: parsed.number_param("limit")?,
+            deleted: request.bool_param("deleted"),
+            deleted_only: request.bool_param("deletedOnly"),
+            latest_only: request.bool_param("latestOnly"),
+            offset: request.number_param("offset")?.unwrap_or(0),
+            limit: request.number_param("limit")?,
         })
     }
 
@@ -195,34 +195,35 @@ impl Router<'_> {
     }
 
     fn subject(&self, subject: &str, path: &[&str]) -> RouteResult {
-        let (state, parsed) = (self.state, self.request);
+        let (state, request) = (self.state, self.request);
         let owned = || subject.to_owned();
-        match (parsed.method, path) {
+        match (request.method, path) {
             ("POST", []) => {
-                let schema = NewSchema::from_json(&parsed.body("lookUpSchemaUnderSubject")?)?;
-                Ok(Reply::Json(state.look_up(
+                let schema = NewSchema::from_json(&request.body("lookUpSchemaUnderSubject")?)?;
+                Ok(Reply::Json(state.lookup_schema(
                     subject,
                     &schema,
-                    parsed.bool_param("normalize"),
-                    parsed.bool_param("deleted"),
+                    request.bool_param("normalize"),
+                    request.bool_param("deleted"),
                 )?))
             }
-            ("DELETE", []) => {
-                Ok(Reply::Change(Change::DeleteSubject { subject: owned(), permanent: parsed.bool_param("permanent") }))
-            }
+            ("DELETE", []) => Ok(Reply::Change(Change::DeleteSubject {
+                subject: owned(),
+                permanent: request.bool_param("permanent"),
+            })),
             ("GET", ["versions"]) => Ok(Reply::Json(state.versions_json(subject, &self.list_filter()?)?)),
             ("POST", ["versions"]) => {
-                let schema = NewSchema::from_json(&parsed.body("register")?)?;
+                let schema = NewSchema::from_json(&request.body("register")?)?;
                 Ok(Reply::Change(Change::Register {
                     subject: owned(),
                     schema,
-                    normalize: parsed.bool_param("normalize"),
+                    normalize: request.bool_param("normalize"),
                 }))
             }
             ("GET", ["metadata"]) => {
-                let values = parsed.queries("value").map(str::to_owned).map(Some).chain(std::iter::repeat(None));
-                let properties: Vec<_> = parsed.queries("key").map(str::to_owned).zip(values).collect();
-                let version = state.latest_with_metadata(subject, &properties, parsed.bool_param("deleted"))?;
+                let values = request.queries("value").map(str::to_owned).map(Some).chain(std::iter::repeat(None));
+                let properties: Vec<_> = request.queries("key").map(str::to_owned).zip(values).collect();
+                let version = state.latest_with_metadata(subject, &properties, request.bool_param("deleted"))?;
                 Ok(Reply::Json(state.version_json(version, self.format())?))
             }
             (_, ["versions", version, rest @ ..]) => self.version(subject, VersionSelector::parse(version)?, rest),
@@ -232,20 +233,20 @@ impl Router<'_> {
     }
 
     fn version(&self, subject: &str, which: VersionSelector, path: &[&str]) -> RouteResult {
-        let parsed = self.request;
-        let find = || self.state.version(subject, which, parsed.bool_param("deleted"));
-        match (parsed.method, path) {
+        let request = self.request;
+        let find = || self.state.version(subject, which, request.bool_param("deleted"));
+        match (request.method, path) {
             ("GET", []) => Ok(Reply::Json(self.state.version_json(find()?, self.format())?)),
             ("GET", ["schema"]) => Ok(Reply::Text(self.state.text_in_format(find()?, self.format())?.into_owned())),
             ("GET", ["referencedby"]) => {
-                Ok(Reply::Json(json!(self.state.referrers(find()?, parsed.bool_param("deleted")))))
+                Ok(Reply::Json(json!(self.state.referrers(find()?, request.bool_param("deleted")))))
             }
             ("DELETE", []) => {
-                let (subject, permanent) = (subject.to_owned(), parsed.bool_param("permanent"));
+                let (subject, permanent) = (subject.to_owned(), request.bool_param("permanent"));
                 Ok(Reply::Change(Change::DeleteVersion { subject, version: which, permanent }))
             }
             ("POST", ["tags"]) => {
-                let tags = parsed.object("tags")?;
+                let tags = request.object("tags")?;
                 Ok(Reply::Change(Change::Tag { subject: subject.to_owned(), version: which, tags }))
             }
             (_, [] | ["schema" | "referencedby" | "tags"]) => Err(RouteError::MethodNotAllowed),
@@ -254,9 +255,9 @@ impl Router<'_> {
     }
 
     fn schemas(&self, path: &[&str]) -> RouteResult {
-        let (state, parsed) = (self.state, self.request);
+        let (state, request) = (self.state, self.request);
         match path {
-            [] => self.require_method("GET", || match parsed.query("ruleType") {
+            [] => self.require_method("GET", || match request.query("ruleType") {
                 // Rules are not supported, so no schema has any.
                 Some(_) => Ok(json!([])),
                 None => Ok(state.schemas_json(&self.list_filter()?)),
@@ -264,11 +265,11 @@ impl Router<'_> {
             ["types"] => self.require_method("GET", || Ok(json!(["JSON", "PROTOBUF", "AVRO"]))),
             ["ids", id, rest @ ..] => {
                 let id = id.parse().map_err(|_| RegistryError::new(404, "HTTP 404 Not Found"))?;
-                let subject = parsed.query("subject").map(|subject| self.qualify(subject));
+                let subject = request.query("subject").map(|subject| self.qualify(subject));
                 let subject = subject.or_else(|| self.context.map(|_| self.qualify("")));
                 self.id(id, subject.as_deref(), rest)
             }
-            ["guids", guid] if parsed.method == "GET" => {
+            ["guids", guid] if request.method == "GET" => {
                 let found = state.schema_by_guid(guid)?.0;
                 Ok(Reply::Text(state.serialize_version(found, self.format(), &["subject", "version", "id"])?))
             }
@@ -281,16 +282,16 @@ impl Router<'_> {
     }
 
     fn id(&self, id: i32, subject: Option<&str>, path: &[&str]) -> RouteResult {
-        let (state, parsed) = (self.state, self.request);
-        if parsed.method != "GET" {
+        let (state, request) = (self.state, self.request);
+        if request.method != "GET" {
             return Err(RouteError::MethodNotAllowed);
         }
         let version = || -> Result<&Arc<Version>, RegistryError> { state.schema_by_id(id, subject) };
-        let uses = || state.id_usages(id, subject, parsed.bool_param("deleted"));
+        let uses = || state.id_usages(id, subject, request.bool_param("deleted"));
         Ok(match path {
             [] => {
                 let mut text = state.serialize_version(version()?, self.format(), &["id"])?;
-                if parsed.bool_param("fetchMaxId") {
+                if request.bool_param("fetchMaxId") {
                     text.truncate(text.len() - 1);
                     text.push_str(&format!(",\"maxId\":{}}}", state.highest_id(subject)));
                 }
@@ -311,40 +312,40 @@ impl Router<'_> {
     }
 
     fn test(&self, subject: &str, path: &[&str]) -> RouteResult {
-        let parsed = self.request;
-        let which = match (parsed.method, path) {
+        let request = self.request;
+        let which = match (request.method, path) {
             ("POST", []) => None,
             ("POST", [version]) => Some(VersionSelector::parse(version)?),
             (_, [] | [_]) => return Err(RouteError::MethodNotAllowed),
             _ => return Err(RouteError::NotFound),
         };
-        let schema = NewSchema::from_json(&parsed.body("testCompatibilityBySubjectName")?)?;
-        let conflict = self.state.test_compatibility(subject, which, &schema, parsed.bool_param("normalize"))?;
+        let schema = NewSchema::from_json(&request.body("testCompatibilityBySubjectName")?)?;
+        let conflict = self.state.test_compatibility(subject, which, &schema, request.bool_param("normalize"))?;
         let mut json = json!({"is_compatible": conflict.is_none()});
-        if parsed.bool_param("verbose") {
+        if request.bool_param("verbose") {
             json["messages"] = json!(conflict.map(|conflict| conflict.messages()).unwrap_or_default());
         }
         Ok(Reply::Json(json))
     }
 
     fn config(&self, subject: Option<String>) -> RouteResult {
-        let parsed = self.request;
-        Ok(match parsed.method {
-            "GET" => Reply::Json(self.state.config_json(level(&subject), parsed.bool_param("defaultToGlobal"))?),
-            "PUT" => Reply::Change(Change::SetConfig { subject, config: parsed.object("updateSubjectLevelConfig")? }),
+        let request = self.request;
+        Ok(match request.method {
+            "GET" => Reply::Json(self.state.config_json(level(&subject), request.bool_param("defaultToGlobal"))?),
+            "PUT" => Reply::Change(Change::SetConfig { subject, config: request.object("updateSubjectLevelConfig")? }),
             "DELETE" => Reply::Change(Change::DeleteConfig { subject }),
             _ => return Err(RouteError::MethodNotAllowed),
         })
     }
 
     fn mode(&self, subject: Option<String>) -> RouteResult {
-        let parsed = self.request;
-        Ok(match parsed.method {
-            "GET" => Reply::Json(self.state.mode_json(level(&subject), parsed.bool_param("defaultToGlobal"))?),
+        let request = self.request;
+        Ok(match request.method {
+            "GET" => Reply::Json(self.state.mode_json(level(&subject), request.bool_param("defaultToGlobal"))?),
             "PUT" => {
-                let body = parsed.object("updateMode")?;
+                let body = request.object("updateMode")?;
                 let mode = body.get("mode").and_then(Json::as_str).unwrap_or_default().to_owned();
-                Reply::Change(Change::SetMode { subject, mode, force: parsed.bool_param("force") })
+                Reply::Change(Change::SetMode { subject, mode, force: request.bool_param("force") })
             }
             "DELETE" => Reply::Change(Change::DeleteMode { subject }),
             _ => return Err(RouteError::MethodNotAllowed),
@@ -352,17 +353,17 @@ impl Router<'_> {
     }
 
     fn route_associations(&self, path: &[&str]) -> RouteResult {
-        let parsed = self.request;
-        let association_types: Vec<String> = parsed.queries("associationType").map(str::to_owned).collect();
-        let kind = parsed.query("resourceType");
+        let request = self.request;
+        let association_types: Vec<String> = request.queries("associationType").map(str::to_owned).collect();
+        let kind = request.query("resourceType");
         let list = |by: &[(&str, &str)]| {
             let kind = kind.map(|kind| ("resourceType", kind));
             let by: Vec<(&str, &str)> = by.iter().copied().chain(kind).collect();
             Reply::Json(self.state.associations_json(&by, &association_types))
         };
-        Ok(match (parsed.method, path) {
+        Ok(match (request.method, path) {
             ("POST" | "PUT", []) => {
-                Reply::Change(Change::Associate(NewAssociation::from_json(&parsed.body("createAssociation")?)?))
+                Reply::Change(Change::Associate(NewAssociation::from_json(&request.body("createAssociation")?)?))
             }
             ("GET", ["subjects", subject]) => list(&[("subject", subject)]),
             ("GET", ["resources", namespace, name]) => {

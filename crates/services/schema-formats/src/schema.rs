@@ -1,6 +1,6 @@
 //! A schema of any of the three formats.
 
-use crate::difference::{Difference, RoleLabels};
+use crate::difference::{Difference, ReaderWriterLabels};
 use crate::parsing::{Import, Invalid};
 use crate::{avro, json, protobuf};
 
@@ -80,7 +80,7 @@ impl Schema {
 
     /// Returns the text for `normalize=true`, which also sorts everything whose order is insignificant.
     #[must_use]
-    pub fn normalized(&self) -> String {
+    pub fn normalized_text(&self) -> String {
         match self {
             Schema::Avro(schema) => schema.to_normalized_text(),
             Schema::Json(schema) => schema.to_normalized_json(),
@@ -91,7 +91,7 @@ impl Schema {
     /// Returns the reasons that this schema cannot read everything that `writer` allows; empty if it can. Returns
     /// `None` if the schema types differ.
     #[must_use]
-    pub fn incompatibilities(&self, writer: &Schema, roles: RoleLabels) -> Option<Vec<Difference>> {
+    pub fn find_incompatibilities(&self, writer: &Schema, roles: ReaderWriterLabels) -> Option<Vec<Difference>> {
         match (self, writer) {
             (Schema::Avro(reader), Schema::Avro(writer)) => Some(avro::find_incompatibilities(reader, writer, roles)),
             (Schema::Json(reader), Schema::Json(writer)) => Some(json::find_incompatibilities(reader, writer, roles)),

@@ -77,12 +77,12 @@ impl Follower {
         let requests = self.worker().requests.clone();
         async move {
             let (reply, reply_rx) = oneshot::channel();
-            let request_rx = async {
+            let round_trip = async {
                 // If the thread has exited, the request is dropped and the receiver reports it.
                 drop(requests.send(reply).await);
                 reply_rx.await
             };
-            match tokio::time::timeout(REQUEST_TIMEOUT, request_rx).await {
+            match tokio::time::timeout(REQUEST_TIMEOUT, round_trip).await {
                 Ok(Ok(read)) => read.map_err(|error| error.message),
                 Ok(Err(_)) => Err("the schema reader is not running".to_owned()),
                 Err(_) => Err("timed out reading schemas".to_owned()),

@@ -109,12 +109,12 @@ pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) ->
     let channel = network::ChannelOptions { security, ..channel };
     let options = ClientOptions { channel, api_timeout: writer::REQUEST_TIMEOUT };
     let client_id = options.channel.client_id.clone();
-    let mut logged = false;
+    let mut has_logged = false;
     loop {
         match Client::connect(&bootstrap, options.clone()).await {
             Ok(client) => return client,
             Err(error) => {
-                if !std::mem::replace(&mut logged, true) {
+                if !std::mem::replace(&mut has_logged, true) {
                     tracing::info!(%error, "{client_id} is waiting to connect to the cluster");
                 }
                 tokio::time::sleep(RETRY).await;

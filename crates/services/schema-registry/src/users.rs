@@ -187,7 +187,8 @@ impl Users {
         let user = match (cluster?, remembered(false)) {
             (_, Some(user)) => user,
             (cluster, None) => {
-                let name = login.map_or_else(|| "ANONYMOUS".to_owned(), |(logins, creds)| logins.name(creds));
+                let name = login
+                    .map_or_else(|| "ANONYMOUS".to_owned(), |(logins, user_credentials)| logins.name(user_credentials));
                 let user = self.connect(cluster, &name, host, key.clone()).await?;
                 // Concurrent requests share the user that the first of them created.
                 remembered(false).unwrap_or_else(|| Rc::new(user))
@@ -351,17 +352,17 @@ impl User {
         }
     }
 
-    async fn fetch_permissions(&self, client: &Client, resource: &[AclResource]) -> Result<(), RegistryError> {
-        let is_open = |resource: &&AclResource| {
+    async fn fetch_permissions(&self, client: &Client, resources: &[AclResource]) -> Result<(), RegistryError> {
+        let is_open = |resources: &&AclResource| {
             self.permissions
                 .borrow()
-                .get(resource)
+                .get(resources)
                 .is_none_or(|(_, fetched_at)| fetched_at.elapsed() >= PERMISSIONS_TTL)
         };
-        let open: Vec<&AclResource> = resource.iter().filter(is_open).collect();
+        let open: Vec<&AclResource> = resources.iter().filter(is_open).collect();
         let topics: Vec<&str> = open
             .iter()
-            .filter_map(|resource| match resource {
+            .filter_map(|resources| match resources {
                 AclResource::Topic(name) => Some(name.as_str()),
                 AclResource::Cluster => None,
             })
@@ -372,17 +373,17 @@ impl User {
         };
         let mut learned = Vec::new();
         if !topics.is_empty() {
-            let permissions = admin.topic_permissions(&topics).await.map_err(failed)?;
+            let permissions = admin.topic_authorized_operations(&topics).await.map_err(failed)?;
             learned.extend(topics.iter().map(|name| AclResource::Topic((*name).to_owned())).zip(permissions));
         }
         if open.contains(&&AclResource::Cluster) {
-            learned.push((AclResource::Cluster, admin.cluster_permissions().await.map_err(failed)?));
+            learned.push((AclResource::Cluster, admin.cluster_authorized_operations().await.map_err(failed)?));
         }
         let mut permissions = self.permissions.borrow_mut();
         if permissions.len() + learned.len() > MAX_CACHED_PERMISSIONS {
             permissions.clear();
         }
-        permissions.extend(learned.into_iter().map(|(resource, right)| (resource, (right, now))));
+        permissions.extend(learned.into_iter().map(|(resources, right)| (resources, (right, now))));
         Ok(())
     }
 }

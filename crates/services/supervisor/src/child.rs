@@ -33,7 +33,7 @@ pub enum AttachError {
 /// A process that a [`crate::Supervisor`] has started.
 pub struct Child {
     /// The child's configuration.
-    pub launch: LaunchConfig,
+    pub launch_config: LaunchConfig,
     /// The child's connection to the node.
     pub node: Arc<NodeLink>,
     limits: Limits,
@@ -50,18 +50,18 @@ impl Child {
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let sockets = receive_sockets(&socket)?;
         let mut socket = BufReader::new(socket);
-        let Hello { version, launch, ports } = receive(&mut socket)?;
+        let Hello { version, launch: launch_config, ports } = receive(&mut socket)?;
         if version != VERSION {
             return Err(AttachError::Version(version));
         }
-        limit_memory(launch.memory_bytes_max)?;
+        limit_memory(launch_config.memory_bytes_max)?;
         let limits = Limits {
-            connections_per_address: launch.connections_per_address,
-            memory: MemoryBudget::new(launch.memory_bytes_max / 2),
+            connections_per_address: launch_config.connections_per_address,
+            memory: MemoryBudget::new(launch_config.memory_bytes_max / 2),
             ..Limits::default()
         };
         let sockets = ports.iter().zip(sockets).map(|(spec, socket)| (spec.port, socket, spec.is_secure)).collect();
-        Ok(Child { launch, node: Arc::new(NodeLink(Mutex::new(socket))), limits, sockets })
+        Ok(Child { launch_config, node: Arc::new(NodeLink(Mutex::new(socket))), limits, sockets })
     }
 
     /// Returns the limits of this process's HTTP listeners.
@@ -77,7 +77,7 @@ impl Child {
     pub fn take_listener(&mut self, port: Port, limits: Limits) -> Result<Option<Listener>, AttachError> {
         let Some(index) = self.sockets.iter().position(|(other, ..)| *other == port) else { return Ok(None) };
         let (_, socket, is_secure) = self.sockets.swap_remove(index);
-        let tls = if is_secure { self.launch.access.tls_server()? } else { None };
+        let tls = if is_secure { self.launch_config.access.tls_server()? } else { None };
         Ok(Some(Listener::from_socket(socket.into(), tls, limits)?))
     }
 
@@ -86,13 +86,13 @@ impl Child {
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn auth_config(&self) -> Result<AuthConfig, AccessError> {
-        let mut config = self.launch.access.auth_config()?;
-        if self.launch.is_audited {
+        let mut config = self.launch_config.access.auth_config()?;
+        if self.launch_config.is_audited {
             let node = Arc::clone(&self.node);
             config.audit = Some(Arc::new(move |decided: &AuthzDecision<'_>| {
                 let AuthzDecision { api, principal, client_ip: host, operation, resource, is_allowed } = *decided;
                 let principal =
-                    Principal::parse(principal).unwrap_or(Principal { resource_type: "User", name: principal });
+                    Principal::parse(principal).unwrap_or(Principal { principal_type: "User", name: principal });
                 node.audit(api, &Action { principal, host, operation, resource }, is_allowed);
             }));
         }

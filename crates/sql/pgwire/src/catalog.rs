@@ -2,7 +2,7 @@
 // tidy: table, because each system table's columns are listed here once
 
 use crate::datum::Datum;
-use crate::types::{ALL, PgType};
+use crate::types::{ALL_TYPES, PgType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -201,7 +201,7 @@ pub(crate) const SETTINGS: &[(&str, &str)] = &[
 
 /// Returns the value of a setting as reported to clients.
 #[must_use]
-pub fn setting(name: &str) -> Option<&'static str> {
+pub fn setting_value(name: &str) -> Option<&'static str> {
     SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
 }
 
@@ -232,7 +232,7 @@ pub struct Relation {
 impl Relation {
     /// Returns the relation's OID. It is derived from the name, because clients cache it.
     fn oid(&self) -> i64 {
-        oid_of(&self.name)
+        oid_for_name(&self.name)
     }
 
     fn index_name(&self) -> Option<String> {
@@ -240,7 +240,7 @@ impl Relation {
     }
 }
 
-fn oid_of(name: &str) -> i64 {
+fn oid_for_name(name: &str) -> i64 {
     let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     FIRST_USER_OID + i64::from(hash >> 2)
 }
@@ -322,7 +322,7 @@ impl Catalog {
         let mut fill = SystemTableBuilder { tables: &mut tables, database };
         fill.server();
         fill.types();
-        relations.iter().for_each(|relation| fill.relation(relation));
+        relations.iter().for_each(|relation| fill.add_relation(relation));
         let tables = tables.into_iter().map(|(name, table)| (name, Arc::new(table))).collect();
         Catalog { relations, database: database.to_owned(), version: version.to_owned(), tables }
     }
@@ -343,7 +343,7 @@ impl Catalog {
     }
 
     /// Looks up a user relation and returns its index.
-    pub(crate) fn relation(&self, schema: Option<&str>, name: &str) -> Option<usize> {
+    pub(crate) fn find_relation(&self, schema: Option<&str>, name: &str) -> Option<usize> {
         let is_public = schema.is_none_or(|schema| schema == "public");
         self.relations.iter().position(|relation| is_public && relation.name == name)
     }
@@ -456,7 +456,7 @@ impl SystemTableBuilder<'_> {
     }
 
     fn types(&mut self) {
-        for (oid, name, size, array, category, _) in ALL.iter().copied() {
+        for (oid, name, size, array, category, _) in ALL_TYPES.iter().copied() {
             let pseudo = category == 'P' || category == 'X';
             let procedure = |suffix: &str| Datum::NamedOid(i64::from(oid), format!("{name}{suffix}").into());
             let common = |size: i16, kind: &str, category: char| {
@@ -489,7 +489,7 @@ impl SystemTableBuilder<'_> {
         }
     }
 
-    fn relation(&mut self, relation: &Relation) {
+    fn add_relation(&mut self, relation: &Relation) {
         let (oid, name) = (relation.oid(), relation.name.as_str());
         let (is_view, index) = (relation.view.is_some(), relation.index_name());
         let class = |oid: i64, name: &str, kind: &str, columns: usize| {
@@ -520,7 +520,7 @@ impl SystemTableBuilder<'_> {
         fields.extend([("relhasindex", Datum::Bool(index.is_some())), ("relhasrules", Datum::Bool(is_view))]);
         self.add("pg_class", &fields);
         if let Some(index) = &index {
-            self.add("pg_class", &class(oid_of(index), index, "i", relation.keys));
+            self.add("pg_class", &class(oid_for_name(index), index, "i", relation.keys));
             self.key(relation, index);
         }
         let table =
@@ -536,7 +536,7 @@ impl SystemTableBuilder<'_> {
             self.add("pg_views", &[&owner[..], &[("definition", text(view))]].concat());
             self.add("information_schema.views", &[&table[..], &[("view_definition", text(view))]].concat());
             let rule = [
-                ("oid", int(oid_of(view))),
+                ("oid", int(oid_for_name(view))),
                 ("rulename", text("_RETURN")),
                 ("ev_class", int(oid)),
                 ("ev_type", text("1")),
@@ -613,7 +613,7 @@ impl SystemTableBuilder<'_> {
 
     /// Adds the rows that describe a table's primary key.
     fn key(&mut self, relation: &Relation, index: &str) {
-        let (oid, index_oid) = (relation.oid(), oid_of(index));
+        let (oid, index_oid) = (relation.oid(), oid_for_name(index));
         let key_positions: Arc<[Datum]> = (1..=relation.keys as i64).map(Datum::Int).collect();
         let zeros: Arc<[Datum]> = key_positions.iter().map(|_| Datum::Int(0)).collect();
         let yes = |name| (name, Datum::Bool(true));

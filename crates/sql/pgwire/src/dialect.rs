@@ -36,13 +36,13 @@ pub struct PgError {
 
 pub(crate) type Result<T> = std::result::Result<T, PgError>;
 
-pub(crate) fn reject<T>(code: &'static str, message: impl Into<String>) -> Result<T> {
+pub(crate) fn query_error<T>(code: &'static str, message: impl Into<String>) -> Result<T> {
     Err(PgError { code, message: message.into() })
 }
 
 /// Returns the error for a Postgres feature that is not supported.
 pub(crate) fn unsupported<T>(feature: impl Into<String>) -> Result<T> {
-    reject("0A000", feature)
+    query_error("0A000", feature)
 }
 
 /// The data for one query execution, including the rows of each scan in order.
@@ -92,12 +92,12 @@ pub(crate) struct CompiledExpr {
     pub(crate) is_set: bool,
     /// For a parameter, the cell that receives its inferred type.
     pub(crate) parameter: Option<Rc<Cell<PgType>>>,
-    pub(crate) run: EvalFn,
+    pub(crate) eval_fn: EvalFn,
 }
 
 impl CompiledExpr {
     pub(crate) fn new(ty: PgType, run: impl Fn(&Env<'_>) -> Result<Datum> + 'static) -> CompiledExpr {
-        CompiledExpr { ty, constant: None, is_set: false, parameter: None, run: Rc::new(run) }
+        CompiledExpr { ty, constant: None, is_set: false, parameter: None, eval_fn: Rc::new(run) }
     }
 
     pub(crate) fn constant(ty: PgType, value: Datum) -> CompiledExpr {
@@ -106,7 +106,7 @@ impl CompiledExpr {
     }
 
     pub(crate) fn value(&self, env: &Env<'_>) -> Result<Datum> {
-        let value = (self.run)(env)?;
+        let value = (self.eval_fn)(env)?;
         env.data.budget.charge_value(&value)?;
         Ok(value)
     }
@@ -127,7 +127,7 @@ pub(crate) struct ScopeColumn {
 /// A plan node that produces rows.
 pub(crate) struct Node {
     pub(crate) columns: Vec<ScopeColumn>,
-    pub(crate) run: RowsFn,
+    pub(crate) rows_fn: RowsFn,
 }
 
 pub(crate) type RowsFn = Rc<dyn Fn(&Env<'_>) -> Result<Rows>>;
@@ -141,10 +141,10 @@ pub struct Query {
 /// Parses Postgres-dialect SQL. Returns `None` if it is valid but not a single query.
 fn parse(text: &str) -> Result<Option<sqlparser::ast::Query>> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
-    let tokens = tokens.or_else(|error| reject("42601", error.to_string()))?;
+    let tokens = tokens.or_else(|error| query_error("42601", error.to_string()))?;
     limits::check_tokens(&tokens)?;
     let statements = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens).parse_statements();
-    let statements = statements.or_else(|error| reject("42601", error.to_string()))?;
+    let statements = statements.or_else(|error| query_error("42601", error.to_string()))?;
     match <[Statement; 1]>::try_from(statements) {
         Ok([Statement::Query(query)]) if !matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_)) => {
             Ok(Some(*query))
@@ -159,7 +159,7 @@ impl Query {
     /// # Errors
     /// Returns an error if the text is not a valid query or refers to something that does not exist.
     pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, PgError> {
-        let Some(query) = parse(text)? else { return reject("0A000", "only SELECT is supported here") };
+        let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
         let node = compiler.query(&query, None)?;
         Ok(Query { node, scans: compiler.scans })
@@ -174,7 +174,7 @@ impl Query {
         declared: &[PgType],
         catalog: &Catalog,
     ) -> std::result::Result<Vec<PgType>, PgError> {
-        let Some(query) = parse(text)? else { return reject("0A000", "only SELECT is supported here") };
+        let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
         let slot = |ty: &PgType| Rc::new(Cell::new(if ty.0 == 0 { PgType::UNKNOWN } else { *ty }));
         compiler.parameters = declared.iter().map(slot).collect();
@@ -204,7 +204,7 @@ impl Query {
         let scans = scans.into_iter().map(Rc::new).collect();
         let data = ExecutionData { catalog, scans, working_tables: RefCell::default(), budget: WorkBudget::default() };
         let env = Env { data: &data, row: &[], group: None, window_values: &[], outer: None };
-        let rows = (self.node.run)(&env)?;
+        let rows = (self.node.rows_fn)(&env)?;
         // The caller serializes the rows, which copies every shared value.
         rows.iter().flatten().try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
         drop(data);

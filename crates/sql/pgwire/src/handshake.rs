@@ -19,7 +19,7 @@ const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 /// A connection that has not authenticated yet.
 pub struct Handshake<'a> {
     key: Key,
-    accounts: Option<&'a dyn CredentialStore>,
+    credential_store: Option<&'a dyn CredentialStore>,
     offers_tls: bool,
     input: Vec<u8>,
     /// Set by the startup message.
@@ -27,7 +27,7 @@ pub struct Handshake<'a> {
 }
 
 struct Login<'a> {
-    accounts: &'a dyn CredentialStore,
+    store: &'a dyn CredentialStore,
     user: String,
     exchange: SaslServer,
     has_started: bool,
@@ -48,11 +48,11 @@ pub enum HandshakeStep<'a> {
 }
 
 impl<'a> Handshake<'a> {
-    /// Starts a handshake. Without `accounts`, every client is accepted. `key` must be unpredictable: it lets any
+    /// Starts a handshake. Without `credential_store`, every client is accepted. `key` must be unpredictable: it lets any
     /// client cancel the statements of this connection.
     #[must_use]
-    pub fn new(key: Key, accounts: Option<&'a dyn CredentialStore>, offers_tls: bool) -> Handshake<'a> {
-        Handshake { key, accounts, offers_tls, input: Vec::new(), login: None }
+    pub fn new(key: Key, credential_store: Option<&'a dyn CredentialStore>, offers_tls: bool) -> Handshake<'a> {
+        Handshake { key, credential_store, offers_tls, input: Vec::new(), login: None }
     }
 
     /// Processes bytes from the client, and appends the response to `output`.
@@ -85,17 +85,17 @@ impl<'a> Handshake<'a> {
             SSL_REQUEST | GSS_REQUEST => output.push(b'N'),
             CANCEL_REQUEST => return Ok(HandshakeStep::Cancel((body.int32()?, body.int32()?))),
             version if version >> 16 == 3 => {
-                let Some(accounts) = self.accounts else { return Ok(self.accept(None)) };
+                let Some(store) = self.credential_store else { return Ok(self.accept(None)) };
                 let mut user = "";
                 loop {
-                    match body.cstring()? {
+                    match body.read_cstring()? {
                         "" => break,
-                        "user" => user = body.cstring()?,
-                        _ => drop(body.cstring()?),
+                        "user" => user = body.read_cstring()?,
+                        _ => drop(body.read_cstring()?),
                     }
                 }
                 let exchange = SaslServer::scram_for_user(ScramHash::Sha256, user);
-                self.login = Some(Box::new(Login { accounts, user: user.to_owned(), exchange, has_started: false }));
+                self.login = Some(Box::new(Login { store, user: user.to_owned(), exchange, has_started: false }));
                 write_authentication(output, 10, format!("{SCRAM}\0\0").as_bytes());
             }
             _ => return Err(ProtocolError("only protocol version 3 is supported")),
@@ -111,14 +111,14 @@ impl<'a> Handshake<'a> {
     ) -> Result<HandshakeStep<'a>, ProtocolError> {
         let mut message = body.0;
         if !std::mem::replace(&mut login.has_started, true) {
-            if body.cstring()? != SCRAM {
+            if body.read_cstring()? != SCRAM {
                 return Err(ProtocolError("only SCRAM-SHA-256 authentication is supported"));
             }
             let length = usize::try_from(body.int32()?)
                 .map_err(|_| ProtocolError("a login must include an initial SASL response"))?;
             message = body.bytes(length)?;
         }
-        Ok(match login.exchange.step(message, login.accounts) {
+        Ok(match login.exchange.step(message, login.store) {
             Ok(SaslStep::Continue(challenge)) => {
                 write_authentication(output, 11, &challenge);
                 self.login = Some(login);
@@ -150,8 +150,8 @@ impl<'a> Handshake<'a> {
             ("standard_conforming_strings", "on"),
         ] {
             Writer::message(output, b'S', |to| {
-                to.cstring(name);
-                to.cstring(value);
+                to.write_cstring(name);
+                to.write_cstring(value);
             });
         }
         Writer::message(output, b'K', |to| {
@@ -166,6 +166,6 @@ impl<'a> Handshake<'a> {
 fn write_authentication(output: &mut Vec<u8>, code: i32, data: &[u8]) {
     Writer::message(output, b'R', |to| {
         to.int32(code);
-        to.raw(data);
+        to.write_raw(data);
     });
 }

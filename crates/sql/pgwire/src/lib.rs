@@ -13,7 +13,7 @@ mod rows;
 mod types;
 
 pub use catalog::Scan;
-pub use catalog::{Catalog, Relation, setting};
+pub use catalog::{Catalog, Relation, setting_value};
 pub use datum::Datum;
 pub use dialect::{PgError, Query};
 pub use handshake::{Handshake, HandshakeStep};
@@ -200,10 +200,10 @@ impl Connection {
             (_, Phase::Skip) => {}
             (b'Q', _) => {
                 self.running_portal = None;
-                return Ok(Some(FrontendRequest::SimpleQuery(body.cstring()?.to_owned())));
+                return Ok(Some(FrontendRequest::SimpleQuery(body.read_cstring()?.to_owned())));
             }
             (b'P', _) => {
-                let (name, text) = (body.cstring()?.to_owned(), body.cstring()?.to_owned());
+                let (name, text) = (body.read_cstring()?.to_owned(), body.read_cstring()?.to_owned());
                 let parameter_types = body.list(|body| Ok(body.int32()? as u32))?;
                 if self.statements.len() >= MAX_STATEMENTS_OR_PORTALS
                     || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES
@@ -218,7 +218,7 @@ impl Connection {
             (b'D', _) => return self.describe(body),
             (b'E', _) => return self.execute(body),
             (b'C', _) => {
-                let (kind, name) = (body.byte()?, body.cstring()?);
+                let (kind, name) = (body.byte()?, body.read_cstring()?);
                 if kind == b'S' {
                     drop(self.statements.remove(name))
                 } else {
@@ -235,7 +235,7 @@ impl Connection {
     /// Completes a statement with a command tag such as `SELECT 3`.
     pub fn complete(&mut self, tag: &str) {
         let Some((name, most)) = self.running_portal.clone() else {
-            return Writer::message(&mut self.output, b'C', |to| to.cstring(tag));
+            return Writer::message(&mut self.output, b'C', |to| to.write_cstring(tag));
         };
         if let Some(portal) = self.portals.get_mut(&name) {
             portal.tag = Some(tag.to_owned());
@@ -257,7 +257,10 @@ impl Connection {
     fn check_buffered_rows(&self) -> Result<(), PgError> {
         let sizes = self.portals.values().map(|portal| portal.bytes).chain(self.cursors.values().map(|one| one.bytes));
         if self.cursors.len() >= MAX_STATEMENTS_OR_PORTALS || sizes.sum::<usize>() > MAX_BUFFERED_ROW_BYTES {
-            return dialect::reject("53400", "too many open cursors (limit: 1,000 or 256 MiB of rows); close some");
+            return dialect::query_error(
+                "53400",
+                "too many open cursors (limit: 1,000 or 256 MiB of rows); close some",
+            );
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, posit
     Writer::message(output, b'E', |to| {
         for (kind, text) in fields.into_iter().chain(position.as_deref().map(|position| (b'P', position))) {
             to.byte(kind);
-            to.cstring(text);
+            to.write_cstring(text);
         }
         to.byte(0);
     });
@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a null-terminated string.
-    pub(crate) fn cstring(&mut self) -> Result<&'a str, ProtocolError> {
+    pub(crate) fn read_cstring(&mut self) -> Result<&'a str, ProtocolError> {
         let end = self.0.iter().position(|byte| *byte == 0).ok_or(ProtocolError("a string is not null-terminated"))?;
         let text = std::str::from_utf8(self.bytes(end)?).map_err(|_| ProtocolError("a string is not valid UTF-8"))?;
         self.byte()?;
@@ -101,13 +101,13 @@ impl Writer<'_> {
         self.0.extend_from_slice(&number.to_be_bytes());
     }
 
-    pub(crate) fn cstring(&mut self, text: &str) {
+    pub(crate) fn write_cstring(&mut self, text: &str) {
         self.0.extend(text.bytes().filter(|byte| *byte != 0));
         self.0.push(0);
     }
 
     /// Writes raw bytes.
-    pub(crate) fn raw(&mut self, bytes: &[u8]) {
+    pub(crate) fn write_raw(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 

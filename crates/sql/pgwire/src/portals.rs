@@ -12,7 +12,7 @@ const MAX_PARAMETERS: usize = i16::MAX as usize;
 
 impl Connection {
     pub(super) fn bind(&mut self, body: &mut Reader<'_>) -> Result<(), ProtocolError> {
-        let (portal, statement) = (body.cstring()?.to_owned(), body.cstring()?);
+        let (portal, statement) = (body.read_cstring()?.to_owned(), body.read_cstring()?);
         let formats = body.list(Reader::int16)?;
         let values = body.list(|body| match body.int32()? {
             -1 => Ok(None),
@@ -55,7 +55,7 @@ impl Connection {
     }
 
     pub(super) fn describe(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
-        let (kind, name) = (body.byte()?, body.cstring()?);
+        let (kind, name) = (body.byte()?, body.read_cstring()?);
         if kind == b'P' {
             let Some(portal) = self.portals.get(name) else {
                 match self.cursor_columns(name) {
@@ -99,7 +99,7 @@ impl Connection {
     }
 
     pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
-        let (name, most) = (body.cstring()?.to_owned(), usize::try_from(body.int32()?).unwrap_or(0));
+        let (name, most) = (body.read_cstring()?.to_owned(), usize::try_from(body.int32()?).unwrap_or(0));
         let Some(portal) = self.portals.get(&name) else {
             self.send_error("34000", "the portal does not exist", None);
             return Ok(None);
@@ -128,7 +128,7 @@ impl Connection {
             self.output.extend_from_slice(&row);
         }
         match &portal.tag {
-            Some(tag) if !is_full => Writer::message(&mut self.output, b'C', |to| to.cstring(tag)),
+            Some(tag) if !is_full => Writer::message(&mut self.output, b'C', |to| to.write_cstring(tag)),
             _ => Writer::message(&mut self.output, b's', |_| {}),
         }
     }

@@ -11,7 +11,7 @@ impl Connection {
         Writer::message(&mut self.output, b'T', |to| {
             to.int16(columns.len() as i16);
             for (at, Column { name, ty }) in columns.iter().enumerate() {
-                to.cstring(name);
+                to.write_cstring(name);
                 to.int32(0);
                 to.int16(0);
                 to.int32(ty.0 as i32);
@@ -54,7 +54,7 @@ impl Connection {
         if is_binary {
             // The header: the signature, no flags, and no header extension.
             let head = [&b"PGCOPY\n\xff\r\n\0"[..], &[0; 8]].concat();
-            Writer::message(&mut self.output, b'd', |to| to.raw(&head));
+            Writer::message(&mut self.output, b'd', |to| to.write_raw(&head));
         }
         for row in rows {
             Writer::message(&mut self.output, b'd', |to| match format {
@@ -62,7 +62,7 @@ impl Connection {
                     to.int16(row.len() as i16);
                     row.iter().zip(columns).for_each(|(value, column)| write_value(value, column.ty, true, to));
                 }
-                CopyFormat::Text | CopyFormat::Csv => to.raw(format_copy_line(row, format).as_bytes()),
+                CopyFormat::Text | CopyFormat::Csv => to.write_raw(format_copy_line(row, format).as_bytes()),
             });
         }
         if is_binary {
@@ -70,7 +70,7 @@ impl Connection {
         }
         Writer::message(&mut self.output, b'c', |_| {});
         let tag = format!("COPY {}", rows.len());
-        Writer::message(&mut self.output, b'C', |to| to.cstring(&tag));
+        Writer::message(&mut self.output, b'C', |to| to.write_cstring(&tag));
     }
 }
 

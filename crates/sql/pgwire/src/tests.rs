@@ -10,7 +10,7 @@ fn message(kind: u8, body: &[u8]) -> Vec<u8> {
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const STARTUP: &[u8] = b"\0\0\0\x12\0\x03\0\0user\0ann\0\0";
 
-fn connected() -> Connection {
+fn new_connection() -> Connection {
     let mut output = Vec::new();
     let progress = Handshake::new((1, 0), None, false).receive(&[&SSL_REQUEST, STARTUP].concat(), &mut output);
     let Ok(HandshakeStep::Ready(mut connection)) = progress else {
@@ -24,7 +24,7 @@ fn connected() -> Connection {
 
 #[test]
 fn simple_query_returns_rows() {
-    let mut connection = connected();
+    let mut connection = new_connection();
     connection.receive(&message(b'Q', b"SELECT 1\0"));
     assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::SimpleQuery("SELECT 1".to_owned()))));
     connection.columns(&[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
@@ -37,7 +37,7 @@ fn simple_query_returns_rows() {
 
 #[test]
 fn parameters_are_substituted_and_rows_are_paged() {
-    let mut connection = connected();
+    let mut connection = new_connection();
     connection.receive(&message(b'P', b"s\0SELECT $1, '$1'\0\0\0"));
     connection.receive(&message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
     connection.receive(&message(b'E', b"p\0\0\0\0\x01"));
@@ -57,7 +57,7 @@ fn parameters_are_substituted_and_rows_are_paged() {
 
 #[test]
 fn messages_after_an_error_are_skipped_until_sync() {
-    let mut connection = connected();
+    let mut connection = new_connection();
     connection.receive(&message(b'E', b"none\0\0\0\0\0"));
     connection.receive(&message(b'P', b"\0SELECT 1\0\0\0"));
     connection.receive(&message(b'S', b""));
@@ -67,9 +67,9 @@ fn messages_after_an_error_are_skipped_until_sync() {
 }
 
 /// One user, `ann`, with the password `secret`.
-struct SingleUserAccounts;
+struct SingleUserCredentials;
 
-impl CredentialStore for SingleUserAccounts {
+impl CredentialStore for SingleUserCredentials {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false
     }
@@ -103,7 +103,7 @@ fn log_in(password: &str) -> HandshakeStep<'static> {
     let credentials = Credentials::Password { user: "ann".into(), password: Secret::new(password), is_token: false };
     let mut client = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client")
         .expect("the SASL client should be created");
-    let (handshake, offer) = pending(Handshake::new((1, 0), Some(&SingleUserAccounts), false), STARTUP);
+    let (handshake, offer) = pending(Handshake::new((1, 0), Some(&SingleUserCredentials), false), STARTUP);
     assert_eq!(offer, message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
     let first = client.first_message();
     let first = [&b"SCRAM-SHA-256\0"[..], &(first.len() as u32).to_be_bytes(), &first].concat();
@@ -120,7 +120,7 @@ fn only_the_right_password_creates_a_connection() {
     assert!(matches!(log_in("secret"), HandshakeStep::Ready(connection) if connection.user() == Some("ann")));
     assert!(matches!(log_in("guess"), HandshakeStep::Rejected));
     for kind in *b"QSPX" {
-        let (handshake, _) = pending(Handshake::new((1, 0), Some(&SingleUserAccounts), false), STARTUP);
+        let (handshake, _) = pending(Handshake::new((1, 0), Some(&SingleUserCredentials), false), STARTUP);
         assert!(handshake.receive(&message(kind, b"\0"), &mut Vec::new()).is_err(), "{}", char::from(kind));
     }
 }
@@ -144,7 +144,7 @@ fn another_protocol_is_rejected() {
 fn parameter_numbers_and_sizes_are_limited() {
     assert_eq!(substitute_parameters("a $2 $1", |at| Some(at.to_string())).as_deref(), Some("a 1 0"));
     assert_eq!(substitute_parameters("$1 $1 $1", |_| Some("x".repeat(400_000))), None);
-    let mut connection = connected();
+    let mut connection = new_connection();
     connection.receive(&message(b'P', b"\0SELECT $40000\0\0\0"));
     connection.receive(&message(b'D', b"S\0"));
     assert_eq!(connection.next_request(), Ok(None));

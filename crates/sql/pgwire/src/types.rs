@@ -48,7 +48,7 @@ kinds! {
 /// A type's OID, name, size, array type OID, category and display name.
 pub(crate) type Row = (u32, &'static str, i16, u32, char, &'static str);
 
-pub(crate) const ALL: &[Row] = &[
+pub(crate) const ALL_TYPES: &[Row] = &[
     (16, "bool", 1, 1000, 'B', "boolean"),
     (17, "bytea", -1, 1001, 'U', "bytea"),
     (18, "char", 1, 1002, 'Z', "\"char\""),
@@ -88,7 +88,7 @@ pub(crate) const ALL: &[Row] = &[
 
 impl PgType {
     pub(crate) fn row(self) -> Option<&'static Row> {
-        ALL.iter().find(|row| row.0 == self.0)
+        ALL_TYPES.iter().find(|row| row.0 == self.0)
     }
 
     /// Returns the binary size in bytes, or -1 for a variable-length type.
@@ -106,7 +106,7 @@ impl PgType {
         match self {
             PgType::INT2VECTOR => Some(PgType::INT2),
             PgType::OIDVECTOR => Some(PgType::OID),
-            PgType(oid) => ALL.iter().find(|row| row.3 == oid && oid != 0).map(|row| PgType(row.0)),
+            PgType(oid) => ALL_TYPES.iter().find(|row| row.3 == oid && oid != 0).map(|row| PgType(row.0)),
         }
     }
 
@@ -128,7 +128,7 @@ impl PgType {
         if let Some(item) = name.strip_suffix("[]").or_else(|| name.strip_prefix('_')) {
             return PgType::from_name(item).map(PgType::array);
         }
-        ALL.iter().find(|row| row.1 == name || row.5 == name).map(|row| PgType(row.0))
+        ALL_TYPES.iter().find(|row| row.1 == name || row.5 == name).map(|row| PgType(row.0))
     }
 
     /// Returns the display name.

@@ -160,10 +160,10 @@ fn run(case: &Case<'_>) -> Result {
                     written.push(topic.clone());
                     topics.push(&topic, at, TestRecord { key, value, timestamp, ..TestRecord::default() });
                 }
-                Ok(StatementOutcome::Expect(record)) => expected.push((at, record)),
+                Ok(StatementOutcome::AssertRecord(record)) => expected.push((at, record)),
                 Ok(_) => {}
                 Err(err) => {
-                    let (error, unsupported) = (Some(err.message), err.unsupported);
+                    let (error, unsupported) = (Some(err.message), err.is_unsupported);
                     return Result { error, at, unsupported, ..Result::default() };
                 }
             }

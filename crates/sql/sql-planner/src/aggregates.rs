@@ -4,7 +4,7 @@
 //! also work on tables, whose rows change.
 
 use crate::decimal::Decimal;
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::expr::{Expr, ExprKind as Node};
 use crate::functions::overloads;
 use crate::types::Type;
@@ -18,7 +18,7 @@ enum AggregateKind {
     SumList,
     Average,
     /// The sample variance, or its square root.
-    Deviation {
+    Variance {
         is_root: bool,
     },
     Correlation,
@@ -57,18 +57,18 @@ const fn aggregate(
     Aggregate { name, overloads, description, kind, can_retract }
 }
 
-pub(crate) static ALL: &[Aggregate] = &[
+pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
     aggregate("COUNT", "T? -> BIGINT", "the number of rows, or of non-NULL values", AggregateKind::Count, true),
     aggregate("COUNT_DISTINCT", "T -> BIGINT", "the number of distinct values", AggregateKind::CountDistinct, true),
     aggregate("SUM", "N -> N", "the sum", AggregateKind::Sum, true),
     aggregate("SUM_LIST", "ARRAY<N> -> N", "the sum of all array elements", AggregateKind::SumList, true),
     aggregate("AVG", "N -> DOUBLE", "the mean", AggregateKind::Average, true),
-    aggregate("STDDEV_SAMP", "N -> DOUBLE", "the sample variance", AggregateKind::Deviation { is_root: false }, true),
+    aggregate("STDDEV_SAMP", "N -> DOUBLE", "the sample variance", AggregateKind::Variance { is_root: false }, true),
     aggregate(
         "STDDEV_SAMPLE",
         "N -> DOUBLE",
         "the sample standard deviation",
-        AggregateKind::Deviation { is_root: true },
+        AggregateKind::Variance { is_root: true },
         true,
     ),
     aggregate(
@@ -115,10 +115,10 @@ pub(crate) static ALL: &[Aggregate] = &[
 ];
 
 /// `COUNT`.
-pub(crate) static COUNT: &Aggregate = &ALL[0];
+pub(crate) static COUNT: &Aggregate = &ALL_AGGREGATES[0];
 
 pub(crate) fn find(name: &str) -> Option<&'static Aggregate> {
-    ALL.iter().find(|aggregate| aggregate.name == name)
+    ALL_AGGREGATES.iter().find(|aggregate| aggregate.name == name)
 }
 
 /// Default maximum length of a collected array.
@@ -146,7 +146,8 @@ fn literal_value(argument: &Expr) -> Option<&Value> {
 impl AggregateCall {
     /// Describes the function and its argument types, which determine the layout of its state.
     pub(crate) fn describe(&self) -> String {
-        let name = ALL.iter().find(|aggregate| aggregate.kind == self.kind).map_or("", |aggregate| aggregate.name);
+        let name =
+            ALL_AGGREGATES.iter().find(|aggregate| aggregate.kind == self.kind).map_or("", |aggregate| aggregate.name);
         let arguments: Vec<String> = self.arguments.iter().map(|argument| argument.ty.to_string()).collect();
         let limit = self.limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
         format!("{name}({}){limit}", arguments.join(", "))
@@ -167,7 +168,7 @@ impl AggregateCall {
                     Some(Value::Boolean(ignores)) => ignores_null = *ignores,
                     Some(Value::Int(count)) if *count > 0 => limit = Some(*count as usize),
                     _ => {
-                        return reject(
+                        return error_at(
                             at,
                             format!(
                                 "after the value, {} takes only a positive count and an ignore-NULLs flag",
@@ -182,7 +183,7 @@ impl AggregateCall {
             match arguments.pop().as_ref().and_then(literal_value) {
                 Some(Value::Int(count)) if *count > 0 && !arguments.is_empty() => limit = Some(*count as usize),
                 _ => {
-                    return reject(
+                    return error_at(
                         at,
                         format!(
                             "the last argument of {} must be a positive count: {}(price, 3)",
@@ -199,10 +200,13 @@ impl AggregateCall {
         let Some(signature) = overloads::best_overload(aggregate.overloads, &types) else {
             let types: Vec<String> = types.iter().map(Type::to_string).collect();
             let takes = aggregate.overloads.split("->").next().unwrap_or_default().trim();
-            return reject(at, format!("{} does not accept ({}); expected {takes}", aggregate.name, types.join(", ")));
+            return error_at(
+                at,
+                format!("{} does not accept ({}); expected {takes}", aggregate.name, types.join(", ")),
+            );
         };
         if signature.result == Type::Null {
-            return reject(at, format!("{} requires a typed value, not NULL", aggregate.name));
+            return error_at(at, format!("{} requires a typed value, not NULL", aggregate.name));
         }
         let ty = match (aggregate.kind, limit) {
             (AggregateKind::Earliest | AggregateKind::Latest, Some(_)) => Type::array(signature.result),
@@ -232,7 +236,7 @@ impl AggregateCall {
                 _ => Value::Double(0.0),
             },
             AggregateKind::Average => double_array(&[0.0; 2]),
-            AggregateKind::Deviation { .. } => double_array(&[0.0; 3]),
+            AggregateKind::Variance { .. } => double_array(&[0.0; 3]),
             AggregateKind::Correlation => double_array(&[0.0; 6]),
             AggregateKind::Min | AggregateKind::Max => Value::Null,
             AggregateKind::Attribute | AggregateKind::Histogram | AggregateKind::CountDistinct => Value::Map([].into()),
@@ -270,7 +274,7 @@ impl AggregateCall {
                 }
             }
             (AggregateKind::Average, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x]),
-            (AggregateKind::Deviation { .. }, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x, x * x]),
+            (AggregateKind::Variance { .. }, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x, x * x]),
             (AggregateKind::Correlation, _) => {
                 let other = self.arguments[1].value(row).as_f64();
                 let pair = value.as_f64().zip(other);
@@ -350,7 +354,7 @@ impl AggregateCall {
                 a
             }
             (
-                AggregateKind::Average | AggregateKind::Deviation { .. } | AggregateKind::Correlation,
+                AggregateKind::Average | AggregateKind::Variance { .. } | AggregateKind::Correlation,
                 Value::Array(a),
                 Value::Array(b),
             ) => {
@@ -398,7 +402,7 @@ impl AggregateCall {
                 [count, sum] if count > 0.0 => Value::Double(sum / count),
                 _ => Value::Double(0.0),
             },
-            (AggregateKind::Deviation { is_root }, _) => match parts[..] {
+            (AggregateKind::Variance { is_root }, _) => match parts[..] {
                 [count, sum, squares] if count > 1.0 => {
                     let variance = ((squares - sum * sum / count) / (count - 1.0)).max(0.0);
                     Value::Double(if is_root { variance.sqrt() } else { variance })

@@ -16,7 +16,7 @@ pub(crate) struct Expression {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Binary {
+pub(crate) enum BinaryOp {
     Or,
     And,
     Equal,
@@ -60,7 +60,7 @@ pub(crate) enum ExpressionKind {
     },
     Negate(Box<Expression>),
     Not(Box<Expression>),
-    Binary(Binary, Box<Expression>, Box<Expression>),
+    Binary(BinaryOp, Box<Expression>, Box<Expression>),
     Between {
         value: Box<Expression>,
         low: Box<Expression>,
@@ -118,7 +118,7 @@ pub(crate) struct WithOption {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Item {
-    All,
+    Wildcard,
     QualifiedWildcard(Name),
     /// `struct->*`.
     Fields(Expression),
@@ -133,12 +133,12 @@ pub(crate) struct FromClause {
     /// Subqueries whose rows are concatenated; empty if `name` refers to a source.
     pub(crate) queries: Vec<Select>,
     /// Whether to keep only the latest window of each key.
-    pub(crate) is_latest: bool,
+    pub(crate) latest_window_only: bool,
 }
 
 impl FromClause {
     pub(crate) fn source(name: Name) -> FromClause {
-        FromClause { name, alias: None, queries: Vec::new(), is_latest: false }
+        FromClause { name, alias: None, queries: Vec::new(), latest_window_only: false }
     }
 
     pub(crate) fn queries(name: Name, queries: Vec<Select>) -> FromClause {

@@ -1,10 +1,10 @@
 //! Compiles syntax tree expressions to executable ones: resolves columns and checks types.
 
-use crate::ast::{Binary, Expression, ExpressionKind as Written};
+use crate::ast::{BinaryOp, Expression, ExpressionKind as Written};
 use crate::cast::{cast, is_castable, is_implicit_cast, read};
 use crate::decimal::{Decimal, MAX_PRECISION};
-use crate::error::{Result, reject};
-use crate::expr::{Arithmetic, Clock, Comparison, Expr, ExprKind};
+use crate::error::{Result, error_at};
+use crate::expr::{ArithmeticOp, Clock, ComparisonOp, Expr, ExprKind};
 use crate::functions;
 use crate::limits::{EXPRESSION_SIZE_MAX, check_type};
 use crate::names::TypeName;
@@ -76,7 +76,7 @@ impl<'a> Compiler<'a> {
     pub(crate) fn compile_condition(&mut self, written: &Expression) -> Result<Expr> {
         let test = self.compile(written)?;
         if test.ty != Type::Boolean {
-            return reject(written.pos, format!("a condition must be BOOLEAN, not {}", test.ty));
+            return error_at(written.pos, format!("a condition must be BOOLEAN, not {}", test.ty));
         }
         Ok(test)
     }
@@ -86,16 +86,16 @@ impl<'a> Compiler<'a> {
         if let Written::Text(text) = &written.kind
             && *to != Type::String
         {
-            return self.literal(written.pos, text, to);
+            return self.parse_string_literal(written.pos, text, to);
         }
         let found = self.compile(written)?;
         self.widen(written.pos, found, to)
     }
 
-    fn literal(&self, at: usize, text: &str, to: &Type) -> Result<Expr> {
+    fn parse_string_literal(&self, at: usize, text: &str, to: &Type) -> Result<Expr> {
         match read(text, to) {
             Some(value) => Ok(Expr::literal(value, to.clone())),
-            None => reject(at, format!("'{text}' is not a valid {to}")),
+            None => error_at(at, format!("'{text}' is not a valid {to}")),
         }
     }
 
@@ -104,19 +104,19 @@ impl<'a> Compiler<'a> {
             () if found.ty == *to => Ok(found),
             () if is_implicit_cast(&found.ty, to) => Ok(Expr { kind: ExprKind::Cast(Box::new(found)), ty: to.clone() }),
             () if is_castable(&found.ty, to) => {
-                reject(at, format!("type mismatch: found {}, expected {to}; use CAST(.. AS {to})", found.ty))
+                error_at(at, format!("type mismatch: found {}, expected {to}; use CAST(.. AS {to})", found.ty))
             }
-            () => reject(at, format!("type mismatch: found {}, expected {to}", found.ty)),
+            () => error_at(at, format!("type mismatch: found {}, expected {to}", found.ty)),
         }
     }
 
     pub(crate) fn compile(&mut self, written: &Expression) -> Result<Expr> {
         self.count_operators(written.pos, 1)?;
-        // Chains of operators recurse deepest, so they avoid the large stack frame of `compile_other`.
+        // Chains of operators recurse deepest, so they avoid the large stack frame of `compile_non_binary`.
         let compiled = match (self.compile_special_call(written)?, &written.kind) {
             (Some(call), _) => Ok(call),
             (None, Written::Binary(operator, a, b)) => self.compile_binary(written.pos, *operator, a, b),
-            (None, _) => self.compile_other(written),
+            (None, _) => self.compile_non_binary(written),
         }?;
         if compiled.as_column().is_none() {
             check_type(written.pos, &compiled.ty)?;
@@ -128,7 +128,7 @@ impl<'a> Compiler<'a> {
     fn count_operators(&mut self, at: usize, operators: usize) -> Result<()> {
         self.size += operators;
         if self.size > EXPRESSION_SIZE_MAX {
-            return reject(at, format!("this expression is too large; the limit is {EXPRESSION_SIZE_MAX} operators"));
+            return error_at(at, format!("this expression is too large; the limit is {EXPRESSION_SIZE_MAX} operators"));
         }
         Ok(())
     }
@@ -141,8 +141,8 @@ impl<'a> Compiler<'a> {
         resolved
     }
 
-    fn compile_other(&mut self, written: &Expression) -> Result<Expr> {
-        if let Some(literal) = literal(written) {
+    fn compile_non_binary(&mut self, written: &Expression) -> Result<Expr> {
+        if let Some(literal) = compile_literal(written) {
             return Ok(literal);
         }
         let at = written.pos;
@@ -150,7 +150,7 @@ impl<'a> Compiler<'a> {
             Written::Column { table, name } => return self.column(at, table.as_deref(), name),
             Written::Call { name, arguments, star } => return self.compile_call(at, name, arguments, *star),
             Written::Lambda { .. } => {
-                return reject(
+                return error_at(
                     at,
                     "a lambda is allowed only in TRANSFORM, FILTER and REDUCE: TRANSFORM(numbers, x => x + 1)",
                 );
@@ -158,15 +158,15 @@ impl<'a> Compiler<'a> {
             Written::Negate(a) => {
                 let a = self.compile(a)?;
                 if !a.ty.is_number() {
-                    return reject(at, format!("unary minus requires a number, not {}", a.ty));
+                    return error_at(at, format!("unary minus requires a number, not {}", a.ty));
                 }
                 let ty = a.ty.clone();
                 (ExprKind::Negate(Box::new(a)), ty)
             }
             Written::Not(a) => (ExprKind::Not(Box::new(self.compile_condition(a)?)), Type::Boolean),
             Written::Between { value, low, high } => {
-                let low = self.compile_comparison(at, Comparison::GreaterOrEqual, value, low)?;
-                let high = self.compile_comparison(at, Comparison::LessOrEqual, value, high)?;
+                let low = self.compile_comparison(at, ComparisonOp::GreaterOrEqual, value, low)?;
+                let high = self.compile_comparison(at, ComparisonOp::LessOrEqual, value, high)?;
                 (ExprKind::And(Box::new(low), Box::new(high)), Type::Boolean)
             }
             Written::In { value, list } => self.compile_in_list(value, list)?,
@@ -183,7 +183,7 @@ impl<'a> Compiler<'a> {
             Written::SubqueryResult(values, ty) => return scalar_subquery_literal(at, values, ty),
             Written::Query(_) => {
                 let fix = "move it to WHERE, or select it as a column in FROM (SELECT ..)";
-                return reject(at, format!("a continuous query cannot have a subquery here; {fix}"));
+                return error_at(at, format!("a continuous query cannot have a subquery here; {fix}"));
             }
             _ => return self.compile_collection(written),
         };
@@ -208,7 +208,7 @@ impl<'a> Compiler<'a> {
             (Some((index, _)), None) => Ok(index),
             (Some((_, one)), Some((_, other))) => {
                 let (one, other) = (&one.table, &other.table);
-                reject(
+                error_at(
                     at,
                     format!(
                         "column {name} is ambiguous between {one} and {other}; write {one}.{name} or {other}.{name}"
@@ -219,7 +219,7 @@ impl<'a> Compiler<'a> {
                 if let Some(table) = table
                     && !self.columns.iter().any(|column| column.table == table)
                 {
-                    return reject(at, format!("unknown source {table} in this query"));
+                    return error_at(at, format!("unknown source {table} in this query"));
                 }
                 let visible = self
                     .columns
@@ -227,31 +227,36 @@ impl<'a> Compiler<'a> {
                     .filter(|column| matches!(column.role, ColumnRole::Key | ColumnRole::Value | ColumnRole::Header));
                 let candidates = visible.filter(|column| table.is_none_or(|table| column.table == table));
                 let known: Vec<&str> = candidates.map(|column| column.name.as_str()).collect();
-                reject(at, format!("unknown column {name}{}", unknown_name_hint(name, &known)))
+                error_at(at, format!("unknown column {name}{}", unknown_name_hint(name, &known)))
             }
         }
     }
 
-    fn compile_binary(&mut self, at: usize, operator: Binary, a: &Expression, b: &Expression) -> Result<Expr> {
+    fn compile_binary(&mut self, at: usize, operator: BinaryOp, a: &Expression, b: &Expression) -> Result<Expr> {
         let comparison = match operator {
-            Binary::Equal => Comparison::Equal,
-            Binary::NotEqual => Comparison::NotEqual,
-            Binary::Less => Comparison::Less,
-            Binary::LessOrEqual => Comparison::LessOrEqual,
-            Binary::Greater => Comparison::Greater,
-            Binary::GreaterOrEqual => Comparison::GreaterOrEqual,
-            Binary::And | Binary::Or => {
+            BinaryOp::Equal => ComparisonOp::Equal,
+            BinaryOp::NotEqual => ComparisonOp::NotEqual,
+            BinaryOp::Less => ComparisonOp::Less,
+            BinaryOp::LessOrEqual => ComparisonOp::LessOrEqual,
+            BinaryOp::Greater => ComparisonOp::Greater,
+            BinaryOp::GreaterOrEqual => ComparisonOp::GreaterOrEqual,
+            BinaryOp::And | BinaryOp::Or => {
                 let (a, b) = (Box::new(self.compile_condition(a)?), Box::new(self.compile_condition(b)?));
-                let kind = if operator == Binary::And { ExprKind::And(a, b) } else { ExprKind::Or(a, b) };
+                let kind = if operator == BinaryOp::And { ExprKind::And(a, b) } else { ExprKind::Or(a, b) };
                 return Ok(Expr { kind, ty: Type::Boolean });
             }
-            Binary::Distinct | Binary::NotDistinct => {
+            BinaryOp::Distinct | BinaryOp::NotDistinct => {
                 let (a, b) = self.compile_operands(at, a, b)?;
                 let test = Expr { kind: ExprKind::Distinct(Box::new(a), Box::new(b)), ty: Type::Boolean };
-                let is_not = operator == Binary::NotDistinct;
+                let is_not = operator == BinaryOp::NotDistinct;
                 return Ok(if is_not { Expr { kind: ExprKind::Not(Box::new(test)), ty: Type::Boolean } } else { test });
             }
-            Binary::Concat | Binary::Add | Binary::Subtract | Binary::Multiply | Binary::Divide | Binary::Remainder => {
+            BinaryOp::Concat
+            | BinaryOp::Add
+            | BinaryOp::Subtract
+            | BinaryOp::Multiply
+            | BinaryOp::Divide
+            | BinaryOp::Remainder => {
                 return self.compile_arithmetic(at, operator, a, b);
             }
         };
@@ -261,17 +266,17 @@ impl<'a> Compiler<'a> {
     fn compile_comparison(
         &mut self,
         at: usize,
-        comparison: Comparison,
+        comparison: ComparisonOp,
         a: &Expression,
         b: &Expression,
     ) -> Result<Expr> {
         if matches!(a.kind, Written::Null) || matches!(b.kind, Written::Null) {
-            return reject(at, "cannot compare with NULL; write IS NULL or IS NOT NULL");
+            return error_at(at, "cannot compare with NULL; write IS NULL or IS NOT NULL");
         }
         let (a, b) = self.compile_operands(at, a, b)?;
         let has_order = !matches!(a.ty, Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Boolean);
-        if !has_order && !matches!(comparison, Comparison::Equal | Comparison::NotEqual) {
-            return reject(at, format!("{} values cannot be ordered; compare them only with = or <>", a.ty));
+        if !has_order && !matches!(comparison, ComparisonOp::Equal | ComparisonOp::NotEqual) {
+            return error_at(at, format!("{} values cannot be ordered; compare them only with = or <>", a.ty));
         }
         Ok(Expr { kind: ExprKind::Compare(comparison, Box::new(a), Box::new(b)), ty: Type::Boolean })
     }
@@ -293,7 +298,7 @@ impl<'a> Compiler<'a> {
         };
         match cast_to_common_type(left, right) {
             Ok(pair) => Ok(pair),
-            Err((left, right)) => reject(at, format!("{left} and {right} cannot be compared; CAST one of them")),
+            Err((left, right)) => error_at(at, format!("{left} and {right} cannot be compared; CAST one of them")),
         }
     }
 
@@ -308,31 +313,34 @@ impl<'a> Compiler<'a> {
         match &value.ty {
             Type::Int | Type::BigInt | Type::Decimal(..) => match parse_number(text) {
                 Some(number) => Ok(number),
-                None => reject(at, format!("'{text}' is not a valid {}", value.ty)),
+                None => error_at(at, format!("'{text}' is not a valid {}", value.ty)),
             },
-            ty => self.literal(at, text, ty),
+            ty => self.parse_string_literal(at, text, ty),
         }
     }
 
-    fn compile_arithmetic(&mut self, at: usize, operator: Binary, a: &Expression, b: &Expression) -> Result<Expr> {
+    fn compile_arithmetic(&mut self, at: usize, operator: BinaryOp, a: &Expression, b: &Expression) -> Result<Expr> {
         let (a, b) = (self.compile(a)?, self.compile(b)?);
-        let is_joined = matches!(operator, Binary::Add | Binary::Concat);
+        let is_joined = matches!(operator, BinaryOp::Add | BinaryOp::Concat);
         if is_joined && a.ty == b.ty && matches!(a.ty, Type::String | Type::Bytes) {
             let ty = a.ty.clone();
             return Ok(Expr { kind: ExprKind::Concat(Box::new(a), Box::new(b)), ty });
         }
         let operator = match operator {
-            Binary::Add => Arithmetic::Add,
-            Binary::Subtract => Arithmetic::Subtract,
-            Binary::Multiply => Arithmetic::Multiply,
-            Binary::Divide => Arithmetic::Divide,
-            Binary::Remainder => Arithmetic::Remainder,
+            BinaryOp::Add => ArithmeticOp::Add,
+            BinaryOp::Subtract => ArithmeticOp::Subtract,
+            BinaryOp::Multiply => ArithmeticOp::Multiply,
+            BinaryOp::Divide => ArithmeticOp::Divide,
+            BinaryOp::Remainder => ArithmeticOp::Remainder,
             _ => {
-                return reject(at, format!("|| concatenates strings, not {} and {}; CAST them AS STRING", a.ty, b.ty));
+                return error_at(
+                    at,
+                    format!("|| concatenates strings, not {} and {}; CAST them AS STRING", a.ty, b.ty),
+                );
             }
         };
         let Some(ty) = arithmetic_result_type(operator, &a.ty, &b.ty) else {
-            return reject(at, format!("cannot apply this operator to {} and {}; CAST one of them", a.ty, b.ty));
+            return error_at(at, format!("cannot apply this operator to {} and {}; CAST one of them", a.ty, b.ty));
         };
         let to = |value: Expr| match &ty {
             ty if value.ty == *ty || matches!(ty, Type::Decimal(..)) => Box::new(value),
@@ -359,14 +367,14 @@ impl<'a> Compiler<'a> {
                 false => other,
             };
             let Some(common) = comparison_type(&found.ty, &other.ty) else {
-                return reject(item.pos, format!("type mismatch: found {}, expected {}", other.ty, found.ty));
+                return error_at(item.pos, format!("type mismatch: found {}, expected {}", other.ty, found.ty));
             };
             let other = cast_to(other, &common);
             match groups.iter().position(|(ty, _)| *ty == common) {
                 Some(known) => groups[known].1.push(other),
                 None if groups.len() < MAX_IN_LIST_TYPES => groups.push((common, vec![other])),
                 None => {
-                    return reject(
+                    return error_at(
                         item.pos,
                         format!("this list has more than {MAX_IN_LIST_TYPES} types; CAST its items"),
                     );
@@ -393,7 +401,7 @@ impl<'a> Compiler<'a> {
         let mut tests = Vec::new();
         for (when, _) in whens {
             tests.push(match operand {
-                Some(operand) => self.compile_comparison(when.pos, Comparison::Equal, operand, when)?,
+                Some(operand) => self.compile_comparison(when.pos, ComparisonOp::Equal, operand, when)?,
                 None => self.compile_condition(when)?,
             });
         }
@@ -404,7 +412,7 @@ impl<'a> Compiler<'a> {
             .collect();
         let (mut results, ty) = self.compile_to_common_type(&results)?;
         if ty == Type::Null {
-            return reject(at, "cannot infer the type because all results are NULL; CAST one of them");
+            return error_at(at, "cannot infer the type because all results are NULL; CAST one of them");
         }
         let otherwise = if otherwise.is_some() { results.pop().map(Box::new) } else { None };
         Ok((ExprKind::Case(tests.into_iter().zip(results).collect(), otherwise), ty))
@@ -413,7 +421,7 @@ impl<'a> Compiler<'a> {
     fn cast(&mut self, at: usize, value: &Expression, to: &TypeName) -> Result<Expr> {
         let (value, to) = (self.compile(value)?, Type::resolve(to, self.types)?);
         if !is_castable(&value.ty, &to) {
-            return reject(at, format!("{} cannot be cast to {to}", value.ty));
+            return error_at(at, format!("{} cannot be cast to {to}", value.ty));
         }
         Ok(Expr { kind: ExprKind::Cast(Box::new(value)), ty: to })
     }
@@ -424,7 +432,7 @@ impl<'a> Compiler<'a> {
             Type::Array(ty) => {
                 let found = self.compile(index)?;
                 if !matches!(found.ty, Type::Int | Type::BigInt) {
-                    return reject(
+                    return error_at(
                         index.pos,
                         format!("an array index must be an integer, not {}; for example, [1]", found.ty),
                     );
@@ -435,7 +443,7 @@ impl<'a> Compiler<'a> {
                 let key = self.compile_as(index, &key)?;
                 Ok((ExprKind::Entry(Box::new(value), Box::new(key)), (*ty).clone()))
             }
-            ty => reject(at, format!("[..] requires an ARRAY or a MAP, not {ty}")),
+            ty => error_at(at, format!("[..] requires an ARRAY or a MAP, not {ty}")),
         }
     }
 
@@ -444,7 +452,10 @@ impl<'a> Compiler<'a> {
             return self.compile_higher_order(at, name, walk, arguments);
         }
         if crate::aggregates::find(name).is_some() {
-            return reject(at, format!("aggregate function {name} is allowed only in SELECT or HAVING, with GROUP BY"));
+            return error_at(
+                at,
+                format!("aggregate function {name} is allowed only in SELECT or HAVING, with GROUP BY"),
+            );
         }
         if let Some(ty) = functions::current_time_type(name, arguments.len()) {
             return Ok(Expr { kind: ExprKind::Now(self.clock), ty });
@@ -454,13 +465,13 @@ impl<'a> Compiler<'a> {
         }
         let Some(function) = functions::find(name) else {
             let known: Vec<&str> = functions::ALL.iter().flat_map(|all| all.iter().map(|known| known.name)).collect();
-            return reject(at, format!("unknown function {name}{}", suggest_name(name, &known)));
+            return error_at(at, format!("unknown function {name}{}", suggest_name(name, &known)));
         };
         if star {
-            return reject(at, format!("{name} takes values, not *"));
+            return error_at(at, format!("{name} takes values, not *"));
         }
         if function.is_table_function && !std::mem::take(&mut self.allows_table_functions) {
-            return reject(
+            return error_at(
                 at,
                 format!("table function {name} is allowed only in SELECT, and not inside another table function"),
             );
@@ -475,7 +486,7 @@ impl<'a> Compiler<'a> {
             arguments.push(match &argument.kind {
                 Written::Column { table: None, name: unit } if index == 0 && function.overloads.starts_with("UNIT") => {
                     if crate::parser::time_unit_ms(unit).is_none() {
-                        return reject(
+                        return error_at(
                             argument.pos,
                             format!("{unit} is not a time unit; use one such as DAYS or HOURS"),
                         );
@@ -488,7 +499,7 @@ impl<'a> Compiler<'a> {
         let types: Vec<Type> = arguments.iter().map(|argument| argument.ty.clone()).collect();
         let Some(signature) = function.signature(&types) else {
             let types: Vec<String> = types.iter().map(Type::to_string).collect();
-            return reject(at, format!("{name} does not accept ({}); usage: {}", types.join(", "), function.usage()));
+            return error_at(at, format!("{name} does not accept ({}); usage: {}", types.join(", "), function.usage()));
         };
         let arguments = arguments.into_iter().zip(signature.arguments).map(|(argument, to)| match argument.ty == to {
             true => argument,
@@ -510,7 +521,10 @@ fn scalar_subquery_literal(at: usize, values: &[Value], ty: &Type) -> Result<Exp
         [one] => Ok(Expr::literal(one.clone(), ty.clone())),
         several => {
             let count = several.len();
-            reject(at, format!("this subquery returns {count} rows, but a single value is required; use MAX(..) or IN"))
+            error_at(
+                at,
+                format!("this subquery returns {count} rows, but a single value is required; use MAX(..) or IN"),
+            )
         }
     }
 }
@@ -518,7 +532,7 @@ fn scalar_subquery_literal(at: usize, values: &[Value], ty: &Type) -> Result<Exp
 /// Compiles a membership test against the results of a subquery.
 fn compile_in_subquery(at: usize, value: Expr, values: &[Value], ty: &Type) -> Result<(ExprKind, Type)> {
     let Some(common) = value.ty.common_supertype(ty) else {
-        return reject(at, format!("type mismatch: found {ty}, expected {}; CAST it", value.ty));
+        return error_at(at, format!("type mismatch: found {ty}, expected {}; CAST it", value.ty));
     };
     let mut all: Vec<Value> = values.iter().filter_map(|value| cast(value, ty, &common)).collect();
     all.retain(|value| !value.is_null());
@@ -527,7 +541,7 @@ fn compile_in_subquery(at: usize, value: Expr, values: &[Value], ty: &Type) -> R
     Ok((ExprKind::InSorted(Box::new(cast_to(value, &common)), all.into()), Type::Boolean))
 }
 
-fn literal(written: &Expression) -> Option<Expr> {
+fn compile_literal(written: &Expression) -> Option<Expr> {
     Some(match &written.kind {
         Written::Null => Expr::literal(Value::Null, Type::Null),
         Written::Boolean(value) => Expr::literal((*value).into(), Type::Boolean),
@@ -576,7 +590,7 @@ fn parse_number(text: &str) -> Option<Expr> {
 }
 
 /// Returns the result type of an arithmetic operator.
-fn arithmetic_result_type(operator: Arithmetic, a: &Type, b: &Type) -> Option<Type> {
+fn arithmetic_result_type(operator: ArithmeticOp, a: &Type, b: &Type) -> Option<Type> {
     if !a.is_number() || !b.is_number() {
         return None;
     }
@@ -586,13 +600,13 @@ fn arithmetic_result_type(operator: Arithmetic, a: &Type, b: &Type) -> Option<Ty
     let ((p1, s1), (p2, s2)) = (a.precision_and_scale()?, b.precision_and_scale()?);
     let (integer, scale) = ((p1 - s1).max(p2 - s2), s1.max(s2));
     let (precision, scale) = match operator {
-        Arithmetic::Add | Arithmetic::Subtract => (integer + scale + 1, scale),
-        Arithmetic::Multiply => (p1 + p2 + 1, s1 + s2),
-        Arithmetic::Divide => {
+        ArithmeticOp::Add | ArithmeticOp::Subtract => (integer + scale + 1, scale),
+        ArithmeticOp::Multiply => (p1 + p2 + 1, s1 + s2),
+        ArithmeticOp::Divide => {
             let scale = 6.max(s1 + p2 + 1);
             (p1 - s1 + s2 + scale, scale)
         }
-        Arithmetic::Remainder => ((p1 - s1).min(p2 - s2) + scale, scale),
+        ArithmeticOp::Remainder => ((p1 - s1).min(p2 - s2) + scale, scale),
     };
     Some(decimal(precision.min(MAX_PRECISION), scale))
 }

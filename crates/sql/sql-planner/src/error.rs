@@ -11,7 +11,7 @@ pub struct SqlError {
     /// The byte offset in the text.
     pub pos: usize,
     /// Whether the statement is valid but not implemented yet.
-    pub unsupported: bool,
+    pub is_unsupported: bool,
     /// The name of an unknown stream or table. A topic with this name may exist.
     pub missing_source: Option<String>,
 }
@@ -20,18 +20,18 @@ pub struct SqlError {
 pub type Result<T> = std::result::Result<T, SqlError>;
 
 /// Returns an error at a position in the text.
-pub(crate) fn reject<T>(at: usize, message: impl Into<String>) -> Result<T> {
+pub(crate) fn error_at<T>(at: usize, message: impl Into<String>) -> Result<T> {
     Err(SqlError::new(at, message))
 }
 
 impl SqlError {
     pub(crate) fn new(pos: usize, message: impl Into<String>) -> SqlError {
-        SqlError { message: message.into(), pos, unsupported: false, missing_source: None }
+        SqlError { message: message.into(), pos, is_unsupported: false, missing_source: None }
     }
 
     /// Creates an error for a valid but unimplemented feature.
     pub(crate) fn unsupported(pos: usize, message: impl Into<String>) -> SqlError {
-        SqlError { message: message.into(), pos, unsupported: true, missing_source: None }
+        SqlError { message: message.into(), pos, is_unsupported: true, missing_source: None }
     }
 
     /// Formats the error with the line that it points at. `text` is the rejected statement.

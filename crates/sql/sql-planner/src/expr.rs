@@ -4,7 +4,7 @@ pub(crate) mod lambda;
 
 use crate::cast::cast;
 use crate::decimal::Decimal;
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::functions::Function;
 use crate::limits::{EvalBudget, VALUE_BYTES_MAX, size};
 use crate::types::Type;
@@ -22,7 +22,7 @@ pub(crate) struct Scope<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Comparison {
+pub(crate) enum ComparisonOp {
     Equal,
     NotEqual,
     Less,
@@ -32,7 +32,7 @@ pub(crate) enum Comparison {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Arithmetic {
+pub(crate) enum ArithmeticOp {
     Add,
     Subtract,
     Multiply,
@@ -42,7 +42,7 @@ pub(crate) enum Arithmetic {
 
 /// A higher-order function over an array or a map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HigherOrder {
+pub(crate) enum HigherOrderFn {
     Transform,
     Filter,
     Reduce,
@@ -70,14 +70,14 @@ pub(crate) enum ExprKind {
     Literal(Value),
     Column(usize),
     Local(usize),
-    Compare(Comparison, Box<Expr>, Box<Expr>),
+    Compare(ComparisonOp, Box<Expr>, Box<Expr>),
     /// `IS DISTINCT FROM`: true if the values differ, treating `NULL` as a value.
     Distinct(Box<Expr>, Box<Expr>),
     And(Box<Expr>, Box<Expr>),
     Or(Box<Expr>, Box<Expr>),
     Not(Box<Expr>),
     IsNull(Box<Expr>),
-    Arithmetic(Arithmetic, Box<Expr>, Box<Expr>),
+    Arithmetic(ArithmeticOp, Box<Expr>, Box<Expr>),
     Negate(Box<Expr>),
     Concat(Box<Expr>, Box<Expr>),
     In(Box<Expr>, Vec<Expr>),
@@ -98,7 +98,7 @@ pub(crate) enum ExprKind {
     /// A value serialized as JSON.
     Json(Box<Expr>),
     /// A higher-order function, with its collection and initial value, and its lambda bodies.
-    HigherOrder(HigherOrder, Vec<Expr>, Vec<Expr>),
+    HigherOrder(HigherOrderFn, Vec<Expr>, Vec<Expr>),
 }
 
 /// Calls `$look` on each child expression, borrowed in the same way as `$kind`.
@@ -187,7 +187,7 @@ impl Expr {
 
     /// Returns the value of an expression that reads no column. `at` is the position for the error.
     pub(crate) fn eval_constant(&self, at: usize) -> Result<Value> {
-        let too_large = || reject(at, format!("this value is too large; the limit is {} MiB", VALUE_BYTES_MAX >> 20));
+        let too_large = || error_at(at, format!("this value is too large; the limit is {} MiB", VALUE_BYTES_MAX >> 20));
         self.eval_within_budget(&[]).map_or_else(too_large, Ok)
     }
 
@@ -252,7 +252,7 @@ impl Expr {
             },
             ExprKind::IsNull(a) => Value::Boolean(a.eval(scope).is_null()),
             ExprKind::Arithmetic(operator, a, b) => {
-                arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty).unwrap_or_default()
+                eval_arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty).unwrap_or_default()
             }
             ExprKind::Negate(a) => match &*a.eval(scope) {
                 Value::Int(number) => Value::Int(number.wrapping_neg()),
@@ -263,7 +263,7 @@ impl Expr {
             },
             ExprKind::In(value, list) => {
                 let value = value.eval(scope);
-                Value::Boolean(list.iter().any(|item| compare(Comparison::Equal, &value, &item.eval(scope))))
+                Value::Boolean(list.iter().any(|item| compare(ComparisonOp::Equal, &value, &item.eval(scope))))
             }
             ExprKind::InSorted(value, all) => {
                 let value = value.eval(scope);
@@ -324,7 +324,7 @@ impl Expr {
                 if has_null || !scope.budget.try_allocate((function.result_bytes)(&arguments)) {
                     return Value::Null;
                 }
-                (function.run)(&arguments, &self.ty).unwrap_or_default()
+                (function.eval)(&arguments, &self.ty).unwrap_or_default()
             }
             ExprKind::Now(Clock(now)) => match self.ty {
                 Type::Int => Value::Int(now().div_euclid(86_400_000) as i32),
@@ -360,62 +360,62 @@ fn eval_and_or<'a>(a: &'a Expr, b: &'a Expr, scope: Scope<'a>, decisive: bool) -
 }
 
 /// Compares two values of the same type. Every comparison with `NULL` is false.
-pub(crate) fn compare(comparison: Comparison, a: &Value, b: &Value) -> bool {
+pub(crate) fn compare(comparison: ComparisonOp, a: &Value, b: &Value) -> bool {
     if a.is_null() || b.is_null() {
         return false;
     }
     if let (Value::Double(a), Value::Double(b)) = (a, b)
         && (a.is_nan() || b.is_nan())
     {
-        return comparison == Comparison::NotEqual;
+        return comparison == ComparisonOp::NotEqual;
     }
     let order = a.cmp(b);
     match comparison {
-        Comparison::Equal => order == Ordering::Equal,
-        Comparison::NotEqual => order != Ordering::Equal,
-        Comparison::Less => order == Ordering::Less,
-        Comparison::LessOrEqual => order != Ordering::Greater,
-        Comparison::Greater => order == Ordering::Greater,
-        Comparison::GreaterOrEqual => order != Ordering::Less,
+        ComparisonOp::Equal => order == Ordering::Equal,
+        ComparisonOp::NotEqual => order != Ordering::Equal,
+        ComparisonOp::Less => order == Ordering::Less,
+        ComparisonOp::LessOrEqual => order != Ordering::Greater,
+        ComparisonOp::Greater => order == Ordering::Greater,
+        ComparisonOp::GreaterOrEqual => order != Ordering::Less,
     }
 }
 
 /// Evaluates an arithmetic operator. Returns `None` on division by zero, or if the result does not fit its type.
-fn arithmetic(operator: Arithmetic, a: &Value, b: &Value, ty: &Type) -> Option<Value> {
+fn eval_arithmetic(operator: ArithmeticOp, a: &Value, b: &Value, ty: &Type) -> Option<Value> {
     Some(match (a, b) {
         (Value::Int(a), Value::Int(b)) => Value::Int(match operator {
-            Arithmetic::Add => a.wrapping_add(*b),
-            Arithmetic::Subtract => a.wrapping_sub(*b),
-            Arithmetic::Multiply => a.wrapping_mul(*b),
-            Arithmetic::Divide if *b != 0 => a.wrapping_div(*b),
-            Arithmetic::Remainder if *b != 0 => a.wrapping_rem(*b),
+            ArithmeticOp::Add => a.wrapping_add(*b),
+            ArithmeticOp::Subtract => a.wrapping_sub(*b),
+            ArithmeticOp::Multiply => a.wrapping_mul(*b),
+            ArithmeticOp::Divide if *b != 0 => a.wrapping_div(*b),
+            ArithmeticOp::Remainder if *b != 0 => a.wrapping_rem(*b),
             _ => return None,
         }),
         (Value::BigInt(a), Value::BigInt(b)) => Value::BigInt(match operator {
-            Arithmetic::Add => a.wrapping_add(*b),
-            Arithmetic::Subtract => a.wrapping_sub(*b),
-            Arithmetic::Multiply => a.wrapping_mul(*b),
-            Arithmetic::Divide if *b != 0 => a.wrapping_div(*b),
-            Arithmetic::Remainder if *b != 0 => a.wrapping_rem(*b),
+            ArithmeticOp::Add => a.wrapping_add(*b),
+            ArithmeticOp::Subtract => a.wrapping_sub(*b),
+            ArithmeticOp::Multiply => a.wrapping_mul(*b),
+            ArithmeticOp::Divide if *b != 0 => a.wrapping_div(*b),
+            ArithmeticOp::Remainder if *b != 0 => a.wrapping_rem(*b),
             _ => return None,
         }),
         (Value::Double(a), Value::Double(b)) => Value::Double(match operator {
-            Arithmetic::Add => a + b,
-            Arithmetic::Subtract => a - b,
-            Arithmetic::Multiply => a * b,
-            Arithmetic::Divide => a / b,
-            Arithmetic::Remainder => a % b,
+            ArithmeticOp::Add => a + b,
+            ArithmeticOp::Subtract => a - b,
+            ArithmeticOp::Multiply => a * b,
+            ArithmeticOp::Divide => a / b,
+            ArithmeticOp::Remainder => a % b,
         }),
         (Value::Null, _) | (_, Value::Null) => Value::Null,
         _ => {
             let Type::Decimal(precision, scale) = *ty else { return None };
             let (a, b) = (crate::cast::to_decimal(a)?, crate::cast::to_decimal(b)?);
             let number = match operator {
-                Arithmetic::Add => a.add(&b),
-                Arithmetic::Subtract => a.subtract(&b),
-                Arithmetic::Multiply => a.multiply(&b),
-                Arithmetic::Divide => a.divide(&b, scale),
-                Arithmetic::Remainder => a.remainder(&b),
+                ArithmeticOp::Add => a.add(&b),
+                ArithmeticOp::Subtract => a.subtract(&b),
+                ArithmeticOp::Multiply => a.multiply(&b),
+                ArithmeticOp::Divide => a.divide(&b, scale),
+                ArithmeticOp::Remainder => a.remainder(&b),
             };
             Value::decimal(number?.round_to_type(precision, scale)?)
         }

@@ -74,7 +74,7 @@ fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format,
     // A JSON Schema need not list the properties of its objects.
     let texts: Vec<&[u8]> = read.iter().map(|(_, text)| text.as_bytes()).collect();
     let unlisted = (format == "JSON_SR" && !matches!(ty, Type::Struct(_))).then(|| infer_fields(&texts)).flatten();
-    Some((Format::WithSchema(format), unlisted.map_or(ty, |fields| Type::Struct(fields.into()))))
+    Some((Format::SchemaBased(format), unlisted.map_or(ty, |fields| Type::Struct(fields.into()))))
 }
 
 fn text_or_bytes(samples: &[&[u8]]) -> Type {

@@ -327,7 +327,7 @@ pub(crate) fn write_string(text: &str, to: &mut String) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimeFormat {
     /// As numbers, the encoding used in topics.
-    Numbers,
+    Numeric,
     /// As human-readable text.
     Text,
 }
@@ -397,7 +397,7 @@ mod tests {
         let mut reader = Reader::new(text);
         let value = reader.value(ty).ok().filter(|_| reader.is_at_end())?;
         let mut written = String::new();
-        write(&value, ty, TimeFormat::Numbers, &mut written);
+        write(&value, ty, TimeFormat::Numeric, &mut written);
         Some(written)
     }
 

@@ -1,6 +1,6 @@
 //! SQL lexer: splits text into tokens.
 
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::limits::MAX_SUBSTITUTED_BYTES;
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ pub(crate) enum TokenType {
     /// A keyword or unquoted identifier, in uppercase.
     Word(String),
     /// A quoted identifier, with its case preserved.
-    Quoted(String),
+    QuotedIdentifier(String),
     /// A string literal, such as `'text'`.
     Text(String),
     /// An integer literal, such as `12`.
@@ -55,9 +55,8 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Token>> {
 fn token(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
     match first {
         '\'' => read_quoted(text, at, '\'', "string literal").map(|(text, end)| (TokenType::Text(text), end)),
-        '`' | '"' => {
-            read_quoted(text, at, first, "quoted identifier").map(|(name, end)| (TokenType::Quoted(name), end))
-        }
+        '`' | '"' => read_quoted(text, at, first, "quoted identifier")
+            .map(|(name, end)| (TokenType::QuotedIdentifier(name), end)),
         '0'..='9' => Ok(read_number(text, at)),
         '.' if text[at + 1..].starts_with(|next: char| next.is_ascii_digit()) => Ok(read_number(text, at)),
         _ if is_word_start(first) => {
@@ -66,7 +65,7 @@ fn token(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
         }
         _ => match SYMBOLS.iter().find(|symbol| text[at..].starts_with(**symbol)) {
             Some(symbol) => Ok((TokenType::Symbol(symbol), at + symbol.len())),
-            None => reject(at, format!("unexpected character {first:?}")),
+            None => error_at(at, format!("unexpected character {first:?}")),
         },
     }
 }
@@ -94,7 +93,7 @@ fn skip_whitespace(text: &str, mut at: usize) -> Result<usize> {
         } else if rest.starts_with("/*") {
             match rest.find("*/") {
                 Some(length) => at += length + 2,
-                None => return reject(at, "unterminated comment; close it with */"),
+                None => return error_at(at, "unterminated comment; close it with */"),
             }
         } else {
             return Ok(at);
@@ -107,7 +106,7 @@ fn read_quoted(text: &str, start: usize, quote: char, token_name: &str) -> Resul
     let (mut found, mut at) = (String::new(), start + 1);
     loop {
         let Some(length) = text[at..].find(quote) else {
-            return reject(start, format!("unterminated {token_name}; close it with {quote}"));
+            return error_at(start, format!("unterminated {token_name}; close it with {quote}"));
         };
         found.push_str(&text[at..at + length]);
         at += length + 1;
@@ -144,20 +143,20 @@ fn read_number(text: &str, at: usize) -> (TokenType, usize) {
 }
 
 /// Replaces each `${name}` with the variable's value.
-pub(crate) fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Result<String> {
+pub(crate) fn substitute_variables(text: &str, variables: &BTreeMap<String, String>) -> Result<String> {
     let (mut done, mut at) = (String::new(), 0);
     while let Some(start) = text[at..].find("${").map(|length| at + length) {
         let Some(end) = text[start..].find('}').map(|length| start + length) else { break };
         let name = &text[start + 2..end];
         let found = variables.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         let Some((_, value)) = found else {
-            return reject(start, format!("undefined variable {name}; define it first with DEFINE {name} = '..';"));
+            return error_at(start, format!("undefined variable {name}; define it first with DEFINE {name} = '..';"));
         };
         done.push_str(&text[at..start]);
         done.push_str(value);
         at = end + 1;
         if done.len() > at + MAX_SUBSTITUTED_BYTES {
-            return reject(start, format!("variables can add at most {MAX_SUBSTITUTED_BYTES} bytes to a statement"));
+            return error_at(start, format!("variables can add at most {MAX_SUBSTITUTED_BYTES} bytes to a statement"));
         }
     }
     done.push_str(&text[at..]);
@@ -166,9 +165,9 @@ pub(crate) fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Re
 
 #[cfg(test)]
 mod tests {
-    use super::{TokenType, substitute, tokens};
+    use super::{TokenType, substitute_variables, tokens};
 
-    fn kinds(text: &str) -> Vec<TokenType> {
+    fn token_types(text: &str) -> Vec<TokenType> {
         tokens(text).expect("tokens").into_iter().map(|token| token.kind).collect()
     }
 
@@ -176,25 +175,25 @@ mod tests {
     fn tokenizes_words_numbers_and_strings() {
         let word = |text: &str| TokenType::Word(text.to_owned());
         assert_eq!(
-            kinds("a1 1R /* x */ 12 -- y"),
+            token_types("a1 1R /* x */ 12 -- y"),
             [word("A1"), word("1R"), TokenType::Integer("12".into()), TokenType::End]
         );
         assert_eq!(
-            kinds("1.5 1E3"),
+            token_types("1.5 1E3"),
             [TokenType::Decimal("1.5".into()), TokenType::Float("1E3".into()), TokenType::End]
         );
         assert_eq!(
-            kinds("'it''s' `a b`"),
-            [TokenType::Text("it's".into()), TokenType::Quoted("a b".into()), TokenType::End]
+            token_types("'it''s' `a b`"),
+            [TokenType::Text("it's".into()), TokenType::QuotedIdentifier("a b".into()), TokenType::End]
         );
-        assert_eq!(kinds("a->b"), [word("A"), TokenType::Symbol("->"), word("B"), TokenType::End]);
+        assert_eq!(token_types("a->b"), [word("A"), TokenType::Symbol("->"), word("B"), TokenType::End]);
         assert!(tokens("'open").is_err());
     }
 
     #[test]
     fn variables_are_substituted() {
         let variables = [("topic".to_owned(), "orders".to_owned())].into();
-        assert_eq!(substitute("FROM ${topic};", &variables).expect("known"), "FROM orders;");
-        assert!(substitute("${other}", &variables).is_err());
+        assert_eq!(substitute_variables("FROM ${topic};", &variables).expect("known"), "FROM orders;");
+        assert!(substitute_variables("${other}", &variables).is_err());
     }
 }

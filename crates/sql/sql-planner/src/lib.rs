@@ -5,15 +5,16 @@
 //! files.
 //!
 //! ```
-//! use thalweg_sql_planner::{Catalog, Outcome};
+//! use thalweg_sql_planner::{Catalog, StatementOutcome};
 //! use streams_dsl::{TestDriver, TestRecord};
 //!
 //! let mut catalog = Catalog::new(|| 0);
 //! catalog.execute("CREATE STREAM orders (price INT) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON')")?;
-//! let Outcome::Answer(answer) = catalog.execute("SELECT price * 2 AS twice FROM orders WHERE price > 1;")? else {
-//!     unreachable!("a SELECT is answered");
+//! let outcome = catalog.execute("SELECT price * 2 AS twice FROM orders WHERE price > 1;")?;
+//! let StatementOutcome::Transient(query) = outcome else {
+//!     unreachable!("a SELECT is a transient query");
 //! };
-//! let mut driver = TestDriver::new(&answer.topology()?);
+//! let mut driver = TestDriver::new(&query.topology()?);
 //! let value = Some(br#"{"price": 3}"#.to_vec());
 //! driver.pipe_record("orders", TestRecord { value, ..TestRecord::default() })?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
@@ -62,7 +63,7 @@ pub use value::{Row, Value};
 #[must_use]
 pub fn to_json(value: &Value, ty: &Type) -> String {
     let mut text = String::new();
-    json::write(value, ty, json::TimeFormat::Numbers, &mut text);
+    json::write(value, ty, json::TimeFormat::Numeric, &mut text);
     text
 }
 

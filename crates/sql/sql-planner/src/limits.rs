@@ -2,7 +2,7 @@
 //!
 //! A short statement can describe a huge type, expression or value, because each of them can contain another one twice.
 
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::types::Type;
 use crate::value::Value;
 use std::cell::Cell;
@@ -24,25 +24,25 @@ const WORK_PER_VALUE: u64 = 256;
 
 /// Checks the depth and size of a type. `at` is the position for the error.
 pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
-    fn visit(ty: &Type, depth: usize, left: &mut usize) -> Option<()> {
+    fn check_nodes(ty: &Type, depth: usize, left: &mut usize) -> Option<()> {
         *left = left.checked_sub(1)?;
         let depth = depth.checked_sub(1)?;
         match ty {
-            Type::Array(item) => visit(item, depth, left),
-            Type::Map(key, value) => visit(key, depth, left).and_then(|()| visit(value, depth, left)),
+            Type::Array(item) => check_nodes(item, depth, left),
+            Type::Map(key, value) => check_nodes(key, depth, left).and_then(|()| check_nodes(value, depth, left)),
             Type::Struct(fields) => fields.iter().try_for_each(|(name, field)| {
                 *left = left.checked_sub(name.len())?;
-                visit(field, depth, left)
+                check_nodes(field, depth, left)
             }),
             _ => Some(()),
         }
     }
     let mut left = TYPE_SIZE_MAX;
-    if visit(ty, MAX_TYPE_DEPTH, &mut left).is_some() {
+    if check_nodes(ty, MAX_TYPE_DEPTH, &mut left).is_some() {
         return Ok(());
     }
     let limits = format!("{MAX_TYPE_DEPTH} levels of nesting and {} KiB", TYPE_SIZE_MAX >> 10);
-    reject(at, format!("this type is too large; the limits are {limits}"))
+    error_at(at, format!("this type is too large; the limits are {limits}"))
 }
 
 /// The memory and work that one evaluation of an expression has used.

@@ -1,7 +1,7 @@
 //! SQL parser: shared helpers, and all statements except queries and expressions.
 
 use crate::ast::{Assert, ColumnDefinition, Create, QueryControl, Role, Select, Statement, WithOption};
-use crate::error::{Result, SqlError, reject};
+use crate::error::{Result, SqlError, error_at};
 use crate::lexer::{Token, TokenType, tokens};
 use crate::names::{Name, TypeName};
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl Parser {
     pub(crate) fn enter_nested(&mut self) -> Result<()> {
         self.depth += 1;
         match self.depth > MAX_DEPTH {
-            true => reject(self.token_pos(), "this is nested too deeply; split it into several columns or queries"),
+            true => error_at(self.token_pos(), "this is nested too deeply; split it into several columns or queries"),
             false => Ok(()),
         }
     }
@@ -152,13 +152,13 @@ impl Parser {
     pub(crate) fn expected<T>(&self, expected: &str) -> Result<T> {
         let found = match self.peek() {
             TokenType::Word(word) => word.clone(),
-            TokenType::Quoted(name) => format!("`{name}`"),
+            TokenType::QuotedIdentifier(name) => format!("`{name}`"),
             TokenType::Text(text) => format!("'{text}'"),
             TokenType::Integer(number) | TokenType::Decimal(number) | TokenType::Float(number) => number.clone(),
             TokenType::Symbol(symbol) => (*symbol).to_owned(),
             TokenType::End => "the end of the input".to_owned(),
         };
-        reject(self.token_pos(), format!("syntax error: expected {expected}, found {found}"))
+        error_at(self.token_pos(), format!("syntax error: expected {expected}, found {found}"))
     }
 
     pub(crate) fn expect_word(&mut self, word: &str) -> Result<()> {
@@ -172,7 +172,7 @@ impl Parser {
     pub(crate) fn is_name(&self) -> bool {
         match self.peek() {
             TokenType::Word(word) => !RESERVED_WORDS.contains(&word.as_str()),
-            TokenType::Quoted(_) => true,
+            TokenType::QuotedIdentifier(_) => true,
             _ => false,
         }
     }
@@ -182,13 +182,13 @@ impl Parser {
         if !self.is_name() {
             return match self.peek() {
                 TokenType::Word(word) => {
-                    reject(position, format!("{word} is a keyword; write `{word}` to use it as a name"))
+                    error_at(position, format!("{word} is a keyword; write `{word}` to use it as a name"))
                 }
                 _ => self.expected(expected),
             };
         }
         match self.advance() {
-            TokenType::Word(text) | TokenType::Quoted(text) => Ok(Name { text, position }),
+            TokenType::Word(text) | TokenType::QuotedIdentifier(text) => Ok(Name { text, position }),
             _ => unreachable!("a name should be a word or a quoted identifier"),
         }
     }
@@ -226,7 +226,7 @@ impl Parser {
         self.advance();
         match count.checked_mul(unit) {
             Some(millis) if millis < i64::MAX as u64 => Ok(Duration::from_millis(millis)),
-            _ => reject(at, "this duration is too long"),
+            _ => error_at(at, "this duration is too long"),
         }
     }
 
@@ -272,7 +272,7 @@ impl Parser {
             "CREATE" | "INSERT" | "DROP" | "ALTER" | "SET" | "UNSET" | "DEFINE" | "UNDEFINE" | "SHOW" | "LIST"
             | "DESCRIBE" | "EXPLAIN" | "PRINT" | "ASSERT" | "TERMINATE" | "PAUSE" | "RESUME" => {}
             _ => {
-                return reject(
+                return error_at(
                     position,
                     format!("unknown statement {first}; expected SELECT, CREATE, INSERT, SHOW .."),
                 );
@@ -299,7 +299,7 @@ impl Parser {
             "SHOW" | "LIST" => {
                 let position = self.token_pos();
                 let TokenType::Word(text) = self.advance() else {
-                    return reject(position, "expected SHOW STREAMS or SHOW TABLES");
+                    return error_at(position, "expected SHOW STREAMS or SHOW TABLES");
                 };
                 self.eat_word("EXTENDED");
                 Ok(Statement::Show { object_type: Name { text, position } })
@@ -323,9 +323,9 @@ impl Parser {
         }
     }
 
-    fn parse_query_control(&mut self, expected: QueryControl) -> Result<Statement> {
+    fn parse_query_control(&mut self, action: QueryControl) -> Result<Statement> {
         let query = if self.eat_word("ALL") { None } else { Some(self.name("a query ID (see SHOW QUERIES) or ALL")?) };
-        Ok(Statement::QueryControl(expected, query))
+        Ok(Statement::QueryControl(action, query))
     }
 
     fn parse_print(&mut self) -> Result<Statement> {
@@ -360,13 +360,13 @@ impl Parser {
         let create = Create { name, is_table, or_replace, if_not_exists, read_only, settings };
         if self.eat_word("AS") {
             if has_columns {
-                return reject(
+                return error_at(
                     create.name.position,
                     "the query defines the columns; remove the column list after the name",
                 );
             }
             if read_only {
-                return reject(
+                return error_at(
                     create.name.position,
                     "a query cannot write to a SOURCE, which is read-only; remove SOURCE",
                 );
@@ -395,7 +395,7 @@ impl Parser {
             parser.expect_symbol("=")?;
             let sign = if parser.eat_symbol("-") { "-" } else { "" };
             let value = match parser.peek().clone() {
-                TokenType::Word(text) | TokenType::Quoted(text) | TokenType::Text(text) => text,
+                TokenType::Word(text) | TokenType::QuotedIdentifier(text) | TokenType::Text(text) => text,
                 TokenType::Integer(text) | TokenType::Decimal(text) | TokenType::Float(text) => format!("{sign}{text}"),
                 _ => return parser.expected("an option value"),
             };
@@ -437,7 +437,7 @@ impl Parser {
                 match digits[..] {
                     [precision] => Ok(TypeName::Decimal(name, precision, 0)),
                     [precision, scale] => Ok(TypeName::Decimal(name, precision, scale)),
-                    _ => reject(name.position, "expected DECIMAL(precision, scale)"),
+                    _ => error_at(name.position, "expected DECIMAL(precision, scale)"),
                 }
             }
             "ARRAY" => {

@@ -1,8 +1,8 @@
 //! Pratt parser for expressions.
 
-use crate::ast::{Binary, Expression, ExpressionKind};
+use crate::ast::{BinaryOp, Expression, ExpressionKind};
 use crate::decimal::Decimal;
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::lexer;
 use crate::parser::Parser;
 
@@ -19,26 +19,26 @@ const ADD: u8 = 6;
 const PREC_MULTIPLY: u8 = 7;
 const PREC_SIGN: u8 = 8;
 
-fn binary_operator(token: &lexer::TokenType) -> Option<(Binary, u8)> {
+fn binary_operator(token: &lexer::TokenType) -> Option<(BinaryOp, u8)> {
     Some(match token {
         lexer::TokenType::Word(word) => match word.as_str() {
-            "OR" => (Binary::Or, PREC_OR),
-            "AND" => (Binary::And, PREC_AND),
+            "OR" => (BinaryOp::Or, PREC_OR),
+            "AND" => (BinaryOp::And, PREC_AND),
             _ => return None,
         },
         lexer::TokenType::Symbol(symbol) => match *symbol {
-            "=" => (Binary::Equal, PREC_COMPARE),
-            "<>" | "!=" => (Binary::NotEqual, PREC_COMPARE),
-            "<" => (Binary::Less, PREC_COMPARE),
-            "<=" => (Binary::LessOrEqual, PREC_COMPARE),
-            ">" => (Binary::Greater, PREC_COMPARE),
-            ">=" => (Binary::GreaterOrEqual, PREC_COMPARE),
-            "||" => (Binary::Concat, PREC_CONCAT),
-            "+" => (Binary::Add, ADD),
-            "-" => (Binary::Subtract, ADD),
-            "*" => (Binary::Multiply, PREC_MULTIPLY),
-            "/" => (Binary::Divide, PREC_MULTIPLY),
-            "%" => (Binary::Remainder, PREC_MULTIPLY),
+            "=" => (BinaryOp::Equal, PREC_COMPARE),
+            "<>" | "!=" => (BinaryOp::NotEqual, PREC_COMPARE),
+            "<" => (BinaryOp::Less, PREC_COMPARE),
+            "<=" => (BinaryOp::LessOrEqual, PREC_COMPARE),
+            ">" => (BinaryOp::Greater, PREC_COMPARE),
+            ">=" => (BinaryOp::GreaterOrEqual, PREC_COMPARE),
+            "||" => (BinaryOp::Concat, PREC_CONCAT),
+            "+" => (BinaryOp::Add, ADD),
+            "-" => (BinaryOp::Subtract, ADD),
+            "*" => (BinaryOp::Multiply, PREC_MULTIPLY),
+            "/" => (BinaryOp::Divide, PREC_MULTIPLY),
+            "%" => (BinaryOp::Remainder, PREC_MULTIPLY),
             _ => return None,
         },
         _ => return None,
@@ -73,7 +73,7 @@ impl Parser {
             self.advance();
             let right = self.parse_with_precedence(strength)?;
             left = match operator {
-                Binary::And | Binary::Or => {
+                BinaryOp::And | BinaryOp::Or => {
                     self.parse_logical_chain(operator, strength, vec![(pos, left), (pos, right)])?
                 }
                 _ => Expression { pos, kind: ExpressionKind::Binary(operator, Box::new(left), Box::new(right)) },
@@ -88,7 +88,7 @@ impl Parser {
     fn increment_height(&mut self) -> Result<()> {
         self.height += 1;
         match self.height > MAX_HEIGHT {
-            true => reject(self.token_pos(), "this expression is too long; split it into several columns or queries"),
+            true => error_at(self.token_pos(), "this expression is too long; split it into several columns or queries"),
             false => Ok(()),
         }
     }
@@ -97,7 +97,7 @@ impl Parser {
     /// conditions.
     fn parse_logical_chain(
         &mut self,
-        operator: Binary,
+        operator: BinaryOp,
         strength: u8,
         mut all: Vec<(usize, Expression)>,
     ) -> Result<Expression> {
@@ -106,7 +106,7 @@ impl Parser {
             self.advance();
             all.push((pos, self.parse_with_precedence(strength)?));
         }
-        fn balanced_tree(operator: Binary, mut all: Vec<(usize, Expression)>) -> Expression {
+        fn balanced_tree(operator: BinaryOp, mut all: Vec<(usize, Expression)>) -> Expression {
             let right = all.split_off(all.len().div_ceil(2));
             match right.first() {
                 Some(&(pos, _)) => {
@@ -154,7 +154,7 @@ impl Parser {
                 ExpressionKind::IsNull(value())
             } else if self.eat_words(&["DISTINCT", "FROM"]) {
                 let other = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
-                let operator = if is_not { Binary::NotDistinct } else { Binary::Distinct };
+                let operator = if is_not { BinaryOp::NotDistinct } else { BinaryOp::Distinct };
                 return Ok(Some(Expression { pos, kind: ExpressionKind::Binary(operator, value(), other) }));
             } else {
                 return self.expected("NULL or DISTINCT FROM");
@@ -175,7 +175,7 @@ impl Parser {
                 None => self.parenthesized_list(Parser::expression)?,
             };
             if list.is_empty() {
-                return reject(pos, "IN requires at least one value, as in IN (1, 2)");
+                return error_at(pos, "IN requires at least one value, as in IN (1, 2)");
             }
             ExpressionKind::In { value: value(), list }
         } else if self.eat_word("LIKE") {
@@ -197,7 +197,7 @@ impl Parser {
         let mut chars = text.chars();
         match (chars.next(), chars.next()) {
             (Some(ch), None) => Ok(ch),
-            _ => reject(at, "ESCAPE must be a single character"),
+            _ => error_at(at, "ESCAPE must be a single character"),
         }
     }
 
@@ -239,7 +239,7 @@ impl Parser {
     /// Parses a field name, which may be a keyword.
     fn field(&mut self) -> Result<String> {
         match self.peek().clone() {
-            lexer::TokenType::Word(name) | lexer::TokenType::Quoted(name) => {
+            lexer::TokenType::Word(name) | lexer::TokenType::QuotedIdentifier(name) => {
                 self.advance();
                 Ok(name)
             }
@@ -273,7 +273,7 @@ impl Parser {
                 Some(kind) => kind,
                 None => self.parse_identifier_expr()?,
             },
-            lexer::TokenType::Quoted(_) => self.parse_identifier_expr()?,
+            lexer::TokenType::QuotedIdentifier(_) => self.parse_identifier_expr()?,
             _ => return self.expected("a value"),
         };
         Ok(Expression { pos, kind })
@@ -283,7 +283,7 @@ impl Parser {
     fn parse_lambda_params(&mut self) -> Option<Vec<String>> {
         let (mut names, mut at) = (Vec::new(), 1);
         loop {
-            let (lexer::TokenType::Word(name) | lexer::TokenType::Quoted(name)) = self.peek_nth(at) else {
+            let (lexer::TokenType::Word(name) | lexer::TokenType::QuotedIdentifier(name)) = self.peek_nth(at) else {
                 return None;
             };
             names.push(name.clone());
@@ -405,7 +405,7 @@ impl Parser {
             lexer::TokenType::Integer(digits) => match format!("{sign}{digits}").parse::<i64>() {
                 Ok(number) => i32::try_from(number).map_or(ExpressionKind::BigInt(number), ExpressionKind::Int),
                 Err(_) => {
-                    return reject(
+                    return error_at(
                         at,
                         "this number is too large for a BIGINT; write it as 'text' or with a decimal point",
                     );
@@ -413,11 +413,11 @@ impl Parser {
             },
             lexer::TokenType::Decimal(digits) => match Decimal::parse(&format!("{sign}{digits}")) {
                 Some(number) => ExpressionKind::Decimal(number),
-                None => return reject(at, "a DECIMAL has at most 38 digits"),
+                None => return error_at(at, "a DECIMAL has at most 38 digits"),
             },
             lexer::TokenType::Float(digits) => match format!("{sign}{digits}").parse::<f64>() {
                 Ok(number) if number.is_finite() => ExpressionKind::Double(number),
-                _ => return reject(at, "this number is too large for a DOUBLE"),
+                _ => return error_at(at, "this number is too large for a DOUBLE"),
             },
             _ => return self.expected("a number"),
         })

@@ -4,7 +4,7 @@
 //! still applied to everything that is read, so the bounds may be too wide but must never be too narrow.
 
 use crate::cast::{cast, is_implicit_cast};
-use crate::expr::{Comparison, Expr, ExprKind};
+use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::planner::plan::Plan;
 use crate::planner::query::TransientQuery;
 use crate::planner::reader::split_window;
@@ -39,21 +39,21 @@ impl ReadFilter {
     }
 
     /// Applies a bound on a pseudo column: 0 is the timestamp, 1 the partition and 2 the offset.
-    fn apply_bound(&mut self, column: usize, comparison: Comparison, value: i64) {
+    fn apply_bound(&mut self, column: usize, comparison: ComparisonOp, value: i64) {
         let (from, to) = match comparison {
-            Comparison::Equal => (value, value.saturating_add(1)),
-            Comparison::Greater => (value.saturating_add(1), i64::MAX),
-            Comparison::GreaterOrEqual => (value, i64::MAX),
-            Comparison::Less => (0, value),
-            Comparison::LessOrEqual => (0, value.saturating_add(1)),
-            Comparison::NotEqual => return,
+            ComparisonOp::Equal => (value, value.saturating_add(1)),
+            ComparisonOp::Greater => (value.saturating_add(1), i64::MAX),
+            ComparisonOp::GreaterOrEqual => (value, i64::MAX),
+            ComparisonOp::Less => (0, value),
+            ComparisonOp::LessOrEqual => (0, value.saturating_add(1)),
+            ComparisonOp::NotEqual => return,
         };
         match column {
             // A timestamp extracted from a column says nothing about the position in the log.
             0 if self.source.time.is_none() && from > 0 => {
                 self.min_timestamp_ms = self.min_timestamp_ms.max(Some(from))
             }
-            1 if comparison == Comparison::Equal => self.partition = i32::try_from(value).ok(),
+            1 if comparison == ComparisonOp::Equal => self.partition = i32::try_from(value).ok(),
             2 => self.offsets = self.offsets.start.max(from)..self.offsets.end.min(to),
             _ => {}
         }
@@ -73,10 +73,10 @@ impl TransientQuery {
         let mut tests = Vec::new();
         self.plan.filter.iter().for_each(|test| collect_conjuncts(test, &mut tests));
         // The latest window cannot be determined from only part of the log.
-        let own_columns = if relation.window == source.window { source.columns.len() } else { usize::MAX };
+        let declared_count = if relation.window == source.window { source.columns.len() } else { usize::MAX };
         for (column, comparison, value) in tests.iter().filter_map(|test| as_column_comparison(test)) {
-            if let Some(value) = value.as_i64().filter(|_| column >= own_columns) {
-                needed.apply_bound(column - own_columns, comparison, value);
+            if let Some(value) = value.as_i64().filter(|_| column >= declared_count) {
+                needed.apply_bound(column - declared_count, comparison, value);
             }
         }
         needed.keys = keys(source, &tests);
@@ -123,8 +123,8 @@ fn keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
             return None;
         }
     }
-    let own_columns = source.key.internal_key_layout();
-    Some(rows.iter().filter_map(|row| own_columns.encode(row)).collect())
+    let key_layout = source.key.internal_key_layout();
+    Some(rows.iter().filter_map(|row| key_layout.encode(row)).collect())
 }
 
 /// Returns the values that a condition allows for column `target_column`.
@@ -139,7 +139,7 @@ fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
         return is_plain.then(|| list.iter().map(|item| item.value(&[])).collect());
     }
     match as_column_comparison(test)? {
-        (column, Comparison::Equal, value) if column == target_column => Some(vec![value]),
+        (column, ComparisonOp::Equal, value) if column == target_column => Some(vec![value]),
         _ => None,
     }
 }
@@ -151,7 +151,7 @@ fn has_canonical_encoding(ty: &Type) -> bool {
 }
 
 /// Matches a comparison of a column with a constant. The constant is returned in the column's type.
-fn as_column_comparison(test: &Expr) -> Option<(usize, Comparison, Value)> {
+fn as_column_comparison(test: &Expr) -> Option<(usize, ComparisonOp, Value)> {
     let ExprKind::Compare(comparison, a, b) = &test.kind else { return None };
     let ((column, ty), comparison, constant) = match (referenced_column(a), referenced_column(b)) {
         (Some(column), None) => (column, *comparison, b),
@@ -162,9 +162,9 @@ fn as_column_comparison(test: &Expr) -> Option<(usize, Comparison, Value)> {
         return None;
     }
     let value = constant.value(&[]);
-    let own_columns = cast(&value, &constant.ty, ty)?;
-    let is_exact = cast(&own_columns, ty, &constant.ty)? == value;
-    is_exact.then_some((column, comparison, own_columns))
+    let converted = cast(&value, &constant.ty, ty)?;
+    let is_exact = cast(&converted, ty, &constant.ty)? == value;
+    is_exact.then_some((column, comparison, converted))
 }
 
 /// Returns the column that an expression refers to, looking through a widening cast.
@@ -186,13 +186,13 @@ fn is_constant(expression: &Expr) -> bool {
 }
 
 /// Returns the comparison that applies when the operands are swapped.
-fn swap_operands(comparison: Comparison) -> Comparison {
+fn swap_operands(comparison: ComparisonOp) -> ComparisonOp {
     match comparison {
-        Comparison::Less => Comparison::Greater,
-        Comparison::LessOrEqual => Comparison::GreaterOrEqual,
-        Comparison::Greater => Comparison::Less,
-        Comparison::GreaterOrEqual => Comparison::LessOrEqual,
-        same @ (Comparison::Equal | Comparison::NotEqual) => same,
+        ComparisonOp::Less => ComparisonOp::Greater,
+        ComparisonOp::LessOrEqual => ComparisonOp::GreaterOrEqual,
+        ComparisonOp::Greater => ComparisonOp::Less,
+        ComparisonOp::GreaterOrEqual => ComparisonOp::LessOrEqual,
+        same @ (ComparisonOp::Equal | ComparisonOp::NotEqual) => same,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Parser for `SELECT` queries.
 
 use crate::ast::{Emit, Expression, FromClause, Item, Join, JoinKind, Select, Window, WindowKind, Within};
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::lexer::TokenType;
 use crate::names::Name;
 use crate::parser::Parser;
@@ -14,7 +14,7 @@ const MAX_JOINS: usize = 50;
 /// Returns a query that selects everything from the union of `queries`.
 fn select_from_union(position: usize, queries: Vec<Select>, is_distinct: bool) -> Select {
     let from = FromClause::queries(Name { text: "QUERY".to_owned(), position }, queries);
-    Select { distinct: is_distinct, ..Select::new(position, vec![(position, Item::All)], from) }
+    Select { distinct: is_distinct, ..Select::new(position, vec![(position, Item::Wildcard)], from) }
 }
 
 impl Parser {
@@ -37,7 +37,7 @@ impl Parser {
         let mut select = Select { distinct, ..Select::new(at, items, from) };
         while let Some(join) = self.join()? {
             if select.joins.len() == MAX_JOINS {
-                return reject(
+                return error_at(
                     join.pos,
                     format!("a query can have at most {MAX_JOINS} joins; move some to a separate query"),
                 );
@@ -93,7 +93,7 @@ impl Parser {
             "LIMIT" => {
                 self.advance();
                 if self.eat_symbol("-") {
-                    return reject(at, "LIMIT must not be negative");
+                    return error_at(at, "LIMIT must not be negative");
                 }
                 let limit = self.expect_integer()?;
                 select.limit.replace(usize::try_from(limit).unwrap_or(usize::MAX)).is_some()
@@ -101,7 +101,7 @@ impl Parser {
             _ => return Ok(false),
         };
         if is_twice {
-            reject(at, format!("duplicate {word} clause; combine the two with AND or a comma"))
+            error_at(at, format!("duplicate {word} clause; combine the two with AND or a comma"))
         } else {
             Ok(true)
         }
@@ -123,7 +123,7 @@ impl Parser {
 
     fn item(&mut self) -> Result<Item> {
         if self.eat_symbol("*") {
-            return Ok(Item::All);
+            return Ok(Item::Wildcard);
         }
         if self.is_name()
             && matches!(self.peek_nth(1), TokenType::Symbol("."))
@@ -193,7 +193,7 @@ impl Parser {
     fn count_queries(&mut self, more: usize) -> Result<()> {
         self.queries += more;
         match self.queries > QUERIES_MAX {
-            true => reject(
+            true => error_at(
                 self.token_pos(),
                 format!("there are more than {QUERIES_MAX} nested queries; split the statement"),
             ),
@@ -210,23 +210,23 @@ impl Parser {
             let name = if has_name { self.name("an alias")? } else { Name { text: "QUERY".to_owned(), position } };
             return Ok(FromClause::queries(name, vec![query]));
         }
-        let is_latest = self.is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
-        if is_latest {
+        let latest_window_only = self.is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
+        if latest_window_only {
             self.advance();
             self.advance();
         }
         let name = self.name("a stream, table or topic")?;
-        if is_latest {
+        if latest_window_only {
             self.expect_symbol(")")?;
         }
         let alias = if self.eat_word("AS") || self.is_name() { Some(self.name("an alias")?) } else { None };
-        let known = self.ctes.iter().rfind(|(known, ..)| *known == name.text).filter(|_| !is_latest);
+        let known = self.ctes.iter().rfind(|(known, ..)| *known == name.text).filter(|_| !latest_window_only);
         if let Some((_, query, count)) = known {
             let (query, count) = (query.clone(), *count);
             self.count_queries(count)?;
             return Ok(FromClause::queries(alias.unwrap_or(name), vec![query]));
         }
-        Ok(FromClause { alias, is_latest, ..FromClause::source(name) })
+        Ok(FromClause { alias, latest_window_only, ..FromClause::source(name) })
     }
 
     fn join(&mut self) -> Result<Option<Join>> {
@@ -237,7 +237,7 @@ impl Parser {
             () if self.eat_word("RIGHT") => JoinKind::Right,
             () if self.eat_word("FULL") => JoinKind::Full,
             () if self.is_word("CROSS") || self.is_symbol(",") => {
-                return reject(pos, "cross joins are not supported; use JOIN .. ON a.x = b.y");
+                return error_at(pos, "cross joins are not supported; use JOIN .. ON a.x = b.y");
             }
             () if self.is_word("JOIN") => JoinKind::Inner,
             () => return Ok(None),
@@ -249,7 +249,7 @@ impl Parser {
         let source = self.parse_from()?;
         let within = if self.eat_word("WITHIN") { Some(self.parse_within()?) } else { None };
         if !self.eat_word("ON") {
-            return reject(pos, "JOIN requires an ON condition, such as ON a.x = b.y");
+            return error_at(pos, "JOIN requires an ON condition, such as ON a.x = b.y");
         }
         Ok(Some(Join { pos, kind, source, within, on: self.expression()? }))
     }
@@ -292,7 +292,7 @@ impl Parser {
                 }
             }
             "SESSION" => WindowKind::Session(self.duration()?),
-            _ => return reject(kind_at, "the window must be TUMBLING (SIZE 1 HOUR), HOPPING (..) or SESSION (..)"),
+            _ => return error_at(kind_at, "the window must be TUMBLING (SIZE 1 HOUR), HOPPING (..) or SESSION (..)"),
         };
         let mut window = Window { pos, window_kind, grace: None, retention: None };
         while self.eat_symbol(",") {

@@ -2,7 +2,7 @@
 
 use crate::ast::{ColumnDefinition, Create, Role, WithOption};
 use crate::compile::{Column, ColumnRole, UserDefinedTypes};
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::formats::{Format, KeyOrValue, Layout, Registry};
 use crate::time::Pattern;
 use crate::types::{Type, quote_identifier};
@@ -145,7 +145,7 @@ impl Source {
             Format::Delimited(ch) => Some(ch.to_string()),
             _ => None,
         };
-        let states_wrapping =
+        let emits_wrap_option =
             self.value.columns.len() == 1 && (self.value.format == Format::Json || !self.value.is_wrapped);
         let window = self.window.map(|window| match window {
             Windowing::Session => ("SESSION", None),
@@ -157,7 +157,7 @@ impl Source {
             ("KEY_DELIMITER", delimiter(self.key.format)),
             ("VALUE_FORMAT", Some(self.value.format.name().to_owned())),
             ("VALUE_DELIMITER", delimiter(self.value.format)),
-            ("WRAP_SINGLE_VALUE", states_wrapping.then(|| self.value.is_wrapped.to_string())),
+            ("WRAP_SINGLE_VALUE", emits_wrap_option.then(|| self.value.is_wrapped.to_string())),
             ("PARTITIONS", self.topic_settings.partitions.map(|partitions| partitions.to_string())),
             ("REPLICAS", self.topic_settings.replicas.map(|replicas| replicas.to_string())),
             ("RETENTION_MS", self.topic_settings.retention_ms.map(|millis| millis.to_string())),
@@ -286,17 +286,17 @@ impl WithOptions {
         for WithOption { name, value } in settings {
             if !KNOWN_OPTIONS.contains(&name.text.as_str()) {
                 let near = crate::compile::suggest_name(&name.text, &KNOWN_OPTIONS);
-                return reject(name.position, format!("unknown option {}{near}", name.text));
+                return error_at(name.position, format!("unknown option {}{near}", name.text));
             }
             if entries.insert(name.text.clone(), (name.position, value.clone())).is_some() {
-                return reject(name.position, format!("duplicate option {}", name.text));
+                return error_at(name.position, format!("duplicate option {}", name.text));
             }
         }
         for one in ["KEY_FORMAT", "VALUE_FORMAT"] {
             if entries.contains_key("FORMAT")
                 && let Some((pos, _)) = entries.get(one)
             {
-                return reject(*pos, format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"));
+                return error_at(*pos, format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"));
             }
         }
         Ok(WithOptions { entries, pos })
@@ -314,23 +314,23 @@ impl WithOptions {
         let Some((at, value)) = self.entries.get(name) else { return Ok(None) };
         match value.parse() {
             Ok(number) if number > 0 => Ok(Some(number)),
-            _ => reject(*at, format!("{name} must be a positive whole number, not {value}")),
+            _ => error_at(*at, format!("{name} must be a positive whole number, not {value}")),
         }
     }
 
     /// Parses the options that describe the topic. `RETENTION_MS` is rejected if `is_compacted` is true.
     pub(crate) fn topic_settings(&self, is_compacted: bool) -> Result<TopicSettings> {
         let Ok(replicas) = self.number("REPLICAS")?.map(i16::try_from).transpose() else {
-            return reject(self.position_of("REPLICAS"), format!("REPLICAS must be at most {}", i16::MAX));
+            return error_at(self.position_of("REPLICAS"), format!("REPLICAS must be at most {}", i16::MAX));
         };
         let retention_ms = match self.entries.get("RETENTION_MS").map(|(at, value)| (*at, value, value.parse())) {
             None => None,
             Some((at, ..)) if is_compacted => {
-                return reject(at, "RETENTION_MS does not apply to a table without windows: its topic is compacted");
+                return error_at(at, "RETENTION_MS does not apply to a table without windows: its topic is compacted");
             }
             Some((_, _, Ok(millis @ (-1 | 1..)))) => Some(millis),
             Some((at, value, _)) => {
-                return reject(at, format!("RETENTION_MS must be a positive number or -1, not {value}"));
+                return error_at(at, format!("RETENTION_MS must be a positive number or -1, not {value}"));
             }
         };
         Ok(TopicSettings { partitions: self.number("PARTITIONS")?, replicas, retention_ms })
@@ -350,14 +350,14 @@ impl WithOptions {
     pub(crate) fn apply_delimiter(&self, format: Format, option: &str) -> Result<Format> {
         let Some((at, value)) = self.entries.get(option) else { return Ok(format) };
         if !matches!(format, Format::Delimited(_)) {
-            return reject(*at, format!("format {} has no delimiter; remove {option}", format.name()));
+            return error_at(*at, format!("format {} has no delimiter; remove {option}", format.name()));
         }
         let mut chars = value.chars();
         match (value.to_uppercase().as_str(), chars.next(), chars.next()) {
             ("TAB", ..) => Ok(Format::Delimited('\t')),
             ("SPACE", ..) => Ok(Format::Delimited(' ')),
             (_, Some(ch), None) if !ch.is_whitespace() => Ok(Format::Delimited(ch)),
-            _ => reject(*at, format!("{option} must be a single character, 'TAB' or 'SPACE'")),
+            _ => error_at(*at, format!("{option} must be a single character, 'TAB' or 'SPACE'")),
         }
     }
 
@@ -365,19 +365,22 @@ impl WithOptions {
     pub(crate) fn wrap_single_value(&self, format: Format, columns: usize) -> Result<Option<bool>> {
         let Some((at, value)) = self.entries.get("WRAP_SINGLE_VALUE") else { return Ok(None) };
         if columns != 1 {
-            return reject(*at, "WRAP_SINGLE_VALUE requires exactly one value column; remove it");
+            return error_at(*at, "WRAP_SINGLE_VALUE requires exactly one value column; remove it");
         }
         let Ok(is_wrapped) = value.to_lowercase().parse::<bool>() else {
-            return reject(*at, "WRAP_SINGLE_VALUE must be true or false");
+            return error_at(*at, "WRAP_SINGLE_VALUE must be true or false");
         };
         if !is_wrapped && format.always_wraps() {
-            return reject(
+            return error_at(
                 *at,
                 format!("{} always wraps values in a message; remove WRAP_SINGLE_VALUE", format.name()),
             );
         }
-        if is_wrapped && !matches!(format, Format::Json | Format::WithSchema(_)) {
-            return reject(*at, format!("{} does not support wrapped values; remove WRAP_SINGLE_VALUE", format.name()));
+        if is_wrapped && !matches!(format, Format::Json | Format::SchemaBased(_)) {
+            return error_at(
+                *at,
+                format!("{} does not support wrapped values; remove WRAP_SINGLE_VALUE", format.name()),
+            );
         }
         Ok(Some(is_wrapped))
     }
@@ -386,24 +389,26 @@ impl WithOptions {
         let size = self.entries.get("WINDOW_SIZE");
         let Some((at, kind)) = self.entries.get("WINDOW_TYPE") else {
             return match size {
-                Some((at, _)) => reject(*at, "WINDOW_SIZE needs a WINDOW_TYPE: 'TUMBLING' or 'HOPPING'"),
+                Some((at, _)) => error_at(*at, "WINDOW_SIZE needs a WINDOW_TYPE: 'TUMBLING' or 'HOPPING'"),
                 None => Ok(None),
             };
         };
         match (kind.to_uppercase().as_str(), size) {
             ("SESSION", None) => Ok(Some(Windowing::Session)),
-            ("SESSION", Some((at, _))) => reject(*at, "session windows have no size; remove WINDOW_SIZE"),
+            ("SESSION", Some((at, _))) => error_at(*at, "session windows have no size; remove WINDOW_SIZE"),
             ("TUMBLING" | "HOPPING", Some((at, size))) => {
                 let mut parser = crate::parser::Parser::new(size)?;
                 match parser.duration() {
                     Ok(size) => Ok(Some(Windowing::Time(size))),
-                    Err(_) => reject(*at, format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'")),
+                    Err(_) => {
+                        error_at(*at, format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'"))
+                    }
                 }
             }
             ("TUMBLING" | "HOPPING", None) => {
-                reject(*at, "this window type requires a size, for example WINDOW_SIZE = '1 HOUR'")
+                error_at(*at, "this window type requires a size, for example WINDOW_SIZE = '1 HOUR'")
             }
-            _ => reject(*at, "WINDOW_TYPE must be 'TUMBLING', 'HOPPING' or 'SESSION'"),
+            _ => error_at(*at, "WINDOW_TYPE must be 'TUMBLING', 'HOPPING' or 'SESSION'"),
         }
     }
 
@@ -411,26 +416,28 @@ impl WithOptions {
     pub(crate) fn time(&self, columns: &[DeclaredColumn]) -> Result<Option<TimeColumn>> {
         let Some((at, name)) = self.entries.get("TIMESTAMP") else {
             return match self.entries.get("TIMESTAMP_FORMAT") {
-                Some((at, _)) => reject(*at, "TIMESTAMP_FORMAT requires the TIMESTAMP option, which names the column"),
+                Some((at, _)) => {
+                    error_at(*at, "TIMESTAMP_FORMAT requires the TIMESTAMP option, which names the column")
+                }
                 None => Ok(None),
             };
         };
         let name = name.trim_matches('`');
         let found = columns.iter().find(|column| column.name.eq_ignore_ascii_case(name));
         let Some(DeclaredColumn { name, data_type, .. }) = found else {
-            return reject(*at, format!("invalid TIMESTAMP option: there is no column {name}"));
+            return error_at(*at, format!("invalid TIMESTAMP option: there is no column {name}"));
         };
         let pattern = match self.entries.get("TIMESTAMP_FORMAT") {
             Some((at, pattern)) => match Pattern::new(pattern) {
                 Ok(pattern) => Some(pattern),
-                Err(reason) => return reject(*at, reason),
+                Err(reason) => return error_at(*at, reason),
             },
             None => None,
         };
         let fits = matches!((data_type, &pattern), (Type::BigInt | Type::Timestamp, None) | (Type::String, Some(_)));
         if !fits {
-            let expected = "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
-            return reject(*at, format!("{expected}; {name} is {data_type}"));
+            let requirement = "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
+            return error_at(*at, format!("{requirement}; {name} is {data_type}"));
         }
         Ok(Some(TimeColumn { name: name.clone(), pattern, format: self.text("TIMESTAMP_FORMAT").map(str::to_owned) }))
     }
@@ -444,7 +451,7 @@ pub(crate) struct FormatDefaults {
     pub(crate) is_wrapped: bool,
     pub(crate) registry: Option<Registry>,
     /// Whether the statement was accepted earlier, so that the registry's current contents must not change its meaning.
-    pub(crate) is_restored: bool,
+    pub(crate) is_restoring: bool,
 }
 
 impl FormatDefaults {
@@ -470,7 +477,7 @@ impl FormatDefaults {
 
     /// Returns the registry if its schemas should be used to complete and validate the statement.
     pub(crate) fn registry_for_inference(&self) -> Option<&Registry> {
-        self.registry.as_ref().filter(|_| !self.is_restored)
+        self.registry.as_ref().filter(|_| !self.is_restoring)
     }
 }
 
@@ -485,15 +492,15 @@ pub(crate) fn resolve_columns(
         let data_type = Type::resolve(data_type, types)?;
         crate::limits::check_type(name.position, &data_type)?;
         if found.iter().any(|known| known.name == name.text) {
-            return reject(name.position, format!("duplicate column {}", name.text));
+            return error_at(name.position, format!("duplicate column {}", name.text));
         }
         if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
-            return reject(name.position, format!("{} is a reserved pseudocolumn name; use another name", name.text));
+            return error_at(name.position, format!("{} is a reserved pseudocolumn name; use another name", name.text));
         }
         let role = match (role, is_table) {
-            (Role::Key, true) => return reject(name.position, "a table uses PRIMARY KEY, not KEY"),
+            (Role::Key, true) => return error_at(name.position, "a table uses PRIMARY KEY, not KEY"),
             (Role::PrimaryKey, false) => {
-                return reject(name.position, "a stream's key is not unique; use KEY, not PRIMARY KEY");
+                return error_at(name.position, "a stream's key is not unique; use KEY, not PRIMARY KEY");
             }
             (Role::PrimaryKey, true) => Role::Key,
             (other, _) => other.clone(),
@@ -507,7 +514,7 @@ pub(crate) fn resolve_columns(
             _ => None,
         };
         if let Some(expected) = expected.filter(|expected| *expected != data_type) {
-            return reject(name.position, format!("this column must be {expected}, not {data_type}"));
+            return error_at(name.position, format!("this column must be {expected}, not {data_type}"));
         }
         found.push(DeclaredColumn { name: name.text.clone(), data_type, role });
     }
@@ -534,7 +541,7 @@ pub(crate) fn create(
     let name = &create.name;
     let options = WithOptions::new(name.position, &create.settings)?;
     let Some(topic) = options.text("KAFKA_TOPIC") else {
-        return reject(
+        return error_at(
             name.position,
             format!("specify the topic that {} reads: WITH (KAFKA_TOPIC = 'orders', ..)", name.text),
         );
@@ -547,7 +554,7 @@ pub(crate) fn create(
     let value_format = match (options.format(false)?, defaults.value) {
         (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
         (None, Some(format)) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
-        (None, None) => return reject(name.position, "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)"),
+        (None, None) => return error_at(name.position, "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)"),
     };
     if let Some(registry) = defaults.registry_for_inference() {
         for (side, format) in [(KeyOrValue::Key, key_format), (KeyOrValue::Value, value_format)] {
@@ -556,18 +563,18 @@ pub(crate) fn create(
     }
     let (keys, values) = (columns_with_role(&columns, &Role::Key), columns_with_role(&columns, &Role::Value));
     if values.is_empty() && value_format != Format::None && keys.is_empty() {
-        return reject(
+        return error_at(
             name.position,
             format!("declare the columns, for example {} (id INT KEY, name STRING)", name.text),
         );
     }
     if create.is_table && keys.is_empty() {
-        return reject(name.position, "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)");
+        return error_at(name.position, "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)");
     }
     let (key, value) = defaults.layouts(&options, topic, key_format, value_format, &columns)?;
     let window = options.window()?;
     if window.is_some() && key.columns.is_empty() {
-        return reject(name.position, "a windowed source requires a KEY column: the window is part of the key");
+        return error_at(name.position, "a windowed source requires a KEY column: the window is part of the key");
     }
     Ok(Source {
         name: name.text.clone(),

@@ -132,7 +132,7 @@ fn read_offset(text: &str) -> Option<i64> {
 }
 
 /// Looks up a time zone by name, abbreviation or offset.
-pub(crate) fn zone(name: &str) -> Option<TimeZone> {
+pub(crate) fn lookup_zone(name: &str) -> Option<TimeZone> {
     let short = ZONE_ABBREVIATIONS.iter().find(|(short, _)| *short == name).map_or(name, |(_, zone)| *zone);
     let bare = short.strip_prefix("UTC").or_else(|| short.strip_prefix("GMT")).unwrap_or(short);
     if bare.is_empty() {
@@ -351,7 +351,7 @@ fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &
         'G' => return read_name(&["BC", "AD"], 4, rest).map(|_| ()),
         'z' | 'V' => {
             let end = rest.find([' ', ']', ')']).unwrap_or(rest.len());
-            fields.zone = Some(zone(&rest[..end])?);
+            fields.zone = Some(lookup_zone(&rest[..end])?);
             *rest = &rest[end..];
             return Some(());
         }
@@ -402,7 +402,7 @@ fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Pattern, convert_zone, format_time, format_timestamp, read_timestamp, zone};
+    use super::{Pattern, convert_zone, format_time, format_timestamp, lookup_zone, read_timestamp};
     use jiff::tz::TimeZone;
 
     #[test]
@@ -430,12 +430,12 @@ mod tests {
     }
 
     #[test]
-    fn zones() {
+    fn time_zones_are_resolved_and_converted() {
         let (utc, paris) = (
-            zone("UTC").expect("the time zone should exist"),
-            zone("Europe/Paris").expect("the time zone should exist"),
+            lookup_zone("UTC").expect("the time zone should exist"),
+            lookup_zone("Europe/Paris").expect("the time zone should exist"),
         );
         assert_eq!(convert_zone(0, &utc, &paris), Some(3_600_000));
-        assert!(zone("+05:30").is_some() && zone("Nowhere/Land").is_none());
+        assert!(lookup_zone("+05:30").is_some() && lookup_zone("Nowhere/Land").is_none());
     }
 }

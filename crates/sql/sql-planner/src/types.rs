@@ -1,7 +1,7 @@
 //! The types of columns and expressions.
 
 use crate::decimal::MAX_PRECISION;
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::names::{Name, TypeName};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -106,7 +106,7 @@ impl Type {
             TypeName::Decimal(name, precision, scale) => {
                 if *precision == 0 || *precision > MAX_PRECISION || scale > precision {
                     let rule = "DECIMAL precision must be 1 to 38, and scale must not exceed it: DECIMAL(10, 2)";
-                    return reject(name.position, rule);
+                    return error_at(name.position, rule);
                 }
                 Type::Decimal(*precision, *scale)
             }
@@ -130,11 +130,11 @@ impl Type {
             "DATE" => Type::Date,
             "TIME" => Type::Time,
             "TIMESTAMP" => Type::Timestamp,
-            "DECIMAL" => return reject(name.position, "DECIMAL requires a precision, for example DECIMAL(10, 2)"),
+            "DECIMAL" => return error_at(name.position, "DECIMAL requires a precision, for example DECIMAL(10, 2)"),
             text => match user_types.get(text) {
                 Some(ty) => ty.clone(),
                 None => {
-                    return reject(
+                    return error_at(
                         name.position,
                         format!("unknown type {text}; create it with CREATE TYPE {text} AS .."),
                     );

@@ -183,7 +183,7 @@ fn values(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<Ve
 }
 
 #[test]
-fn cases() {
+fn testdata_cases_produce_expected_output() {
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata"))
         .expect("the testdata directory should exist");
     let (mut count, mut failed) = (0, Vec::new());

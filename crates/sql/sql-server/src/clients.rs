@@ -46,7 +46,7 @@ pub fn postgres_limits(http: &Limits) -> Limits {
 /// The state that all connections share.
 struct Server {
     session: Session,
-    accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
+    credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
     /// The sessions by their cancellation keys.
     sessions: RefCell<BTreeMap<Key, OpenSession>>,
@@ -58,16 +58,16 @@ struct OpenSession {
     cancel: Weak<Notify>,
 }
 
-/// Serves Postgres clients. With `accounts` they must authenticate, and with `tls` they can request TLS. Returns only
+/// Serves Postgres clients. With `credentials` they must authenticate, and with `tls` they can request TLS. Returns only
 /// if the listener cannot be used. Must run inside a `LocalSet`.
 pub async fn serve_postgres(
     listener: Listener,
     session: Session,
-    accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
+    credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Error {
-    let server = Rc::new(Server { session, accounts, tls, sessions: RefCell::default() });
-    listener.accept_all(move |stream| Rc::clone(&server).serve(stream)).await
+    let server = Rc::new(Server { session, credentials, tls, sessions: RefCell::default() });
+    listener.accept_loop(move |stream| Rc::clone(&server).serve(stream)).await
 }
 
 impl Server {
@@ -91,7 +91,7 @@ impl Server {
         // The first half is shown as a process ID, which clients expect to be positive.
         let [id, secret] = [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
         let key = (id & i32::MAX, secret);
-        let accounts = self.accounts.as_deref().map(|accounts| accounts as &dyn CredentialStore);
+        let accounts = self.credentials.as_deref().map(|accounts| accounts as &dyn CredentialStore);
         match login::open(stream, key, accounts, self.tls.clone()).await? {
             HandshakeOutcome::Session(mut stream, mut connection) => {
                 let _busy = match self.admit_session(&stream, connection.user()) {
@@ -134,7 +134,7 @@ struct Client {
 enum StatementResult {
     Rows(Table),
     /// No rows, only the command tag.
-    Done(&'static str),
+    CommandComplete(&'static str),
     CopyOut(Table, pgwire::CopyFormat),
 }
 
@@ -245,7 +245,7 @@ impl Client {
                 }
                 connection.complete(&format!("{tag} {}", rows.len()));
             }
-            Ok(StatementResult::Done(tag)) => connection.complete(tag),
+            Ok(StatementResult::CommandComplete(tag)) => connection.complete(tag),
             Ok(StatementResult::CopyOut(Table { columns, rows, .. }, format)) => {
                 connection.send_copy_out(&columns, &rows, format)
             }
@@ -279,12 +279,12 @@ impl Client {
                 }
                 _ => {}
             }
-            return Ok(StatementResult::Done(tag));
+            return Ok(StatementResult::CommandComplete(tag));
         }
         if let Some((name, query)) = words.parse_declare() {
             let Table { columns, rows, .. } = self.table(query).await?;
             connection.declare_cursor(&name, columns, rows)?;
-            return Ok(StatementResult::Done("DECLARE CURSOR"));
+            return Ok(StatementResult::CommandComplete("DECLARE CURSOR"));
         }
         if let Some((name, count)) = words.fetched() {
             let Some(columns) = connection.cursor_columns(&name) else { return cursor_not_found(&name) };
@@ -293,7 +293,11 @@ impl Client {
         }
         if let Some(name) = words.parse_close() {
             connection.close(name.as_deref());
-            return Ok(StatementResult::Done(if name.is_some() { "CLOSE CURSOR" } else { "CLOSE CURSOR ALL" }));
+            return Ok(StatementResult::CommandComplete(if name.is_some() {
+                "CLOSE CURSOR"
+            } else {
+                "CLOSE CURSOR ALL"
+            }));
         }
         if let Some((query, format)) = words.parse_copy() {
             return Ok(StatementResult::CopyOut(self.table(query).await?, format));
@@ -309,7 +313,7 @@ impl Client {
             return self.table(text).await.map(StatementResult::Rows);
         }
         let read_only = || Error::other("the Postgres port is read-only; run this statement with `thalweg sql`").into();
-        if sql_planner::is_change(&self.session.catalog.substitute(text).map_err(Error::from)?) {
+        if sql_planner::is_change(&self.session.catalog.substitute_variables(text).map_err(Error::from)?) {
             return Err(read_only());
         }
         match self.session.execute(text).await? {
@@ -319,7 +323,7 @@ impl Client {
                 let rows = rows.iter().map(|row| row.iter().map(|cell| Datum::text(cell.as_str())).collect()).collect();
                 Ok(StatementResult::Rows(Table { columns, rows, tag: "SELECT" }))
             }
-            StatementOutcome::Done(_) => Ok(StatementResult::Done("SET")),
+            StatementOutcome::Done(_) => Ok(StatementResult::CommandComplete("SET")),
             _ => Err(read_only()),
         }
     }
@@ -384,7 +388,7 @@ fn report_error(connection: &mut Connection, err: &StatementError, text: &str) {
         StatementError::Postgres(code, message) => connection.send_error(code, message, None),
         StatementError::Engine(Error::InvalidStatement(err)) => {
             let position = text.get(..err.pos).map(|before| before.chars().count() + 1);
-            connection.send_error(if err.unsupported { "0A000" } else { "42601" }, &err.message, position);
+            connection.send_error(if err.is_unsupported { "0A000" } else { "42601" }, &err.message, position);
         }
         StatementError::Engine(Error::Forbidden(reason)) => {
             connection.send_error("42501", &format!("permission denied: {reason}"), None)

@@ -85,7 +85,7 @@ fn headers_of(record: &RecordView<'_>) -> Headers {
 pub(crate) async fn sample_latest(
     client: &Client,
     topic: &TopicMetadata,
-    timeouts: Duration,
+    fetch_timeout: Duration,
 ) -> Result<Vec<(Option<Vec<u8>>, Option<Vec<u8>>)>, Error> {
     let options = ConsumerOptions { partition_bytes: 128 * 1024, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
@@ -101,8 +101,9 @@ pub(crate) async fn sample_latest(
     }
     let mut samples = Vec::new();
     while !ends.is_empty() {
-        let polled =
-            timeout(timeouts, consumer.poll()).await.map_err(|_| Error::other("timed out waiting for records"))??;
+        let polled = timeout(fetch_timeout, consumer.poll())
+            .await
+            .map_err(|_| Error::other("timed out waiting for records"))??;
         for records in polled {
             records.for_each(&mut |record| {
                 samples.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));

@@ -46,7 +46,7 @@ impl MaterializedTables {
     /// if the table must be read from its topic.
     pub(crate) async fn get_or_materialize(&self, table: &Arc<Source>) -> Result<Option<Arc<TableReplica>>, Error> {
         let name = table.declaration();
-        let (ready, to_start) = {
+        let (ready, new_sender) = {
             let mut known = self.tables.lock();
             match known.get(&name) {
                 Some(ready) => (ready.clone(), None),
@@ -58,7 +58,7 @@ impl MaterializedTables {
                 }
             }
         };
-        if let Some(sender) = to_start {
+        if let Some(sender) = new_sender {
             let (state_dir, table, stopped) = (self.state_dir.clone(), Arc::clone(table), self.stopped.clone());
             self.spawner.spawn(move |client| materialize(state_dir, table, client, sender, stopped)).await;
         }

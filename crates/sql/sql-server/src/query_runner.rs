@@ -73,7 +73,7 @@ impl DesiredQueryState {
     }
 }
 
-struct Running {
+struct RunningQuery {
     query: Arc<PersistentQuery>,
     application: String,
     desired_state: watch::Sender<DesiredQueryState>,
@@ -86,7 +86,7 @@ type QueryFailureCallback = Arc<dyn Fn(&str, &Error) + Send + Sync>;
 
 /// The persistent queries of this process.
 pub struct Queries {
-    running: BTreeMap<String, Running>,
+    running: BTreeMap<String, RunningQuery>,
     /// Queries that could not be started, each with its application ID and error.
     start_failures: BTreeMap<String, (String, watch::Receiver<State>)>,
     options: StreamsOptions,
@@ -99,7 +99,7 @@ pub struct Queries {
 }
 
 impl Queries {
-    /// Creates a query runner for a process without an engine. A failed query is passed to `report` and stays stopped
+    /// Creates a query runner for a process without an engine. A failed query is passed to `on_failure` and stays stopped
     /// until it is resumed.
     ///
     /// # Errors
@@ -108,23 +108,23 @@ impl Queries {
     pub fn new(
         cluster: &Cluster,
         options: StreamsOptions,
-        report: impl Fn(&str, &Error) + Send + Sync + 'static,
+        on_failure: impl Fn(&str, &Error) + Send + Sync + 'static,
     ) -> Result<Queries, Error> {
         let threads = QueryThreadPool::start(1, cluster).map_err(Error::other)?;
         let (running, start_failures, spawner) = (BTreeMap::new(), BTreeMap::new(), threads.spawner());
-        let (report, auto_restart, _threads) = (Arc::new(report), false, Some(threads));
-        Ok(Queries { running, start_failures, options, report, auto_restart, spawner, _threads })
+        let (on_failure, auto_restart, _threads) = (Arc::new(on_failure), false, Some(threads));
+        Ok(Queries { running, start_failures, options, report: on_failure, auto_restart, spawner, _threads })
     }
 
     /// Creates a query runner for an engine. Failed queries are restarted until they are terminated.
     pub(crate) fn for_engine(spawner: Spawner, options: StreamsOptions) -> Queries {
-        let report = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
+        let on_failure = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
         let (running, start_failures) = (BTreeMap::new(), BTreeMap::new());
         Queries {
             running,
             start_failures,
             options,
-            report: Arc::new(report),
+            report: Arc::new(on_failure),
             auto_restart: true,
             spawner,
             _threads: None,
@@ -162,7 +162,7 @@ impl Queries {
             state,
         };
         self.spawner.spawn(move |client| work.run(client)).await;
-        let running = Running { query, application: application.to_owned(), desired_state, state: states };
+        let running = RunningQuery { query, application: application.to_owned(), desired_state, state: states };
         self.running.insert(id.to_owned(), running);
     }
 
@@ -227,7 +227,7 @@ impl Queries {
     /// Returns all queries, ordered by ID.
     #[must_use]
     pub fn list(&self) -> Vec<Listed> {
-        let listed = |(id, running): (&String, &Running)| Listed {
+        let listed = |(id, running): (&String, &RunningQuery)| Listed {
             id: id.clone(),
             state: running.state.borrow().clone(),
             into: running.query.into.name.clone(),
@@ -254,7 +254,7 @@ impl Queries {
     }
 
     /// Waits until each currently running query has stopped, or has failed and will not be restarted.
-    pub fn wait_all_stopped(&self) -> impl Future<Output = ()> + use<> {
+    pub fn wait_until_all_stopped(&self) -> impl Future<Output = ()> + use<> {
         let states: Vec<_> = self.running.values().map(|running| running.state.clone()).collect();
         let retries = self.auto_restart;
         async move {
@@ -277,7 +277,7 @@ impl Queries {
         for running in self.running.values_mut() {
             while running.state.changed().await.is_ok() {}
         }
-        let has_failed = |running: &&Running| matches!(*running.state.borrow(), State::Failed(_));
+        let has_failed = |running: &&RunningQuery| matches!(*running.state.borrow(), State::Failed(_));
         match self.running.values().filter(has_failed).count() {
             0 => Ok(()),
             failed => Err(Error::other(format!("failed queries: {failed}"))),

@@ -108,7 +108,7 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
         ("GET", "" | "/info") => Ok(json_response(200, &rest.info())),
         ("GET", "/healthcheck") => Ok(rest.health().await),
         ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
-        ("POST", "/query") => Rc::clone(&rest).query(caller, &body, RowOutputFormat::Objects).await,
+        ("POST", "/query") => Rc::clone(&rest).query(caller, &body, RowOutputFormat::ObjectArray).await,
         ("POST", "/query-stream") => {
             let is_json = request.accept().is_some_and(|accept| accept.contains(JSON));
             let form = if is_json { RowOutputFormat::Array } else { RowOutputFormat::Lines };

@@ -116,7 +116,7 @@ impl Session {
         if engine.cached_state.as_ref().is_some_and(|(known, since)| Arc::ptr_eq(known, &stored) && is_fresh(since)) {
             return;
         }
-        self.catalog = stored.catalog.with_settings_of(&self.catalog);
+        self.catalog = stored.catalog.with_session_settings(&self.catalog);
         if let Some(permissions) = &self.permissions {
             permissions.restrict(&mut self.catalog);
         }
@@ -151,11 +151,11 @@ impl Session {
     pub async fn change(&self, statement: &str) -> Result<CommandResult, Error> {
         let stopping = || Error::other("the engine is stopping");
         let engine = self.engine.as_ref().ok_or_else(|| Error::other("only a SQL engine can persist statements"))?;
-        let (reply, query) = oneshot::channel();
+        let (reply, reply_rx) = oneshot::channel();
         let (session, permissions) = (self.catalog.clone(), self.permissions.clone());
         let request = EngineRequest { statement: statement.to_owned(), session, permissions, reply };
         engine.request_tx.send(request).await.map_err(|_| stopping())?;
-        query.await.map_err(|_| stopping())?
+        reply_rx.await.map_err(|_| stopping())?
     }
 
     /// Runs a transient query and passes its rows to `rows`.
@@ -191,7 +191,7 @@ impl Session {
         if let Some((copy, needed)) = self.materialized_table_for(query).await? {
             lookup_key(query, &needed, &copy, rows)?;
         } else {
-            let starts_late = self.catalog.setting("auto.offset.reset") == Some("latest") && query.is_push;
+            let starts_late = self.catalog.setting_value("auto.offset.reset") == Some("latest") && query.is_push;
             TransientQueryFeed::new(&self.client, query, starts_late).await?.run(rows, self.timeouts).await?;
         }
         rows.flush().await

@@ -73,10 +73,10 @@ impl EngineShared {
     pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, State)> {
         let stored = self.stored_state().await;
         let states = self.states.lock();
-        let state = |query: &Arc<StoredQuery>| {
+        let state_of = |query: &Arc<StoredQuery>| {
             let initial_state = if query.is_paused { State::Paused } else { State::Running };
-            states.get(&query.id).map_or(initial_state, |state| state.borrow().clone())
+            states.get(&query.id).map_or(initial_state, |state_of| state_of.borrow().clone())
         };
-        stored.queries.values().map(|query| (Arc::clone(query), state(query))).collect()
+        stored.queries.values().map(|query| (Arc::clone(query), state_of(query))).collect()
     }
 }

@@ -289,13 +289,13 @@ mod tests {
         records.extend(run(&mut catalog, RIDES).0);
         let statement =
             "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
-        let (created, outcome) = run(&mut catalog, statement);
+        let (changes, outcome) = run(&mut catalog, statement);
         let StatementOutcome::Persistent(query) = outcome else { panic!("expected a persistent query") };
         let beginning =
             NewQueryIdentity { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
         let stored =
             StoredQuery::new(beginning, statement, &query, &catalog).expect("the query definition should be created");
-        records.extend(created.into_iter().chain([stored.record()]));
+        records.extend(changes.into_iter().chain([stored.record()]));
         records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);
         records.extend(run(&mut catalog, "DROP TYPE p").0);
         let mut state = StoredState::new(Arc::clone(&schemas));

@@ -31,7 +31,7 @@ struct PrefetchRange {
 #[derive(Default)]
 struct Queue {
     ranges: VecDeque<PrefetchRange>,
-    closed: bool,
+    is_closed: bool,
 }
 
 /// Prefetched ranges, oldest first.
@@ -70,7 +70,7 @@ impl ColdReads {
         let done = Arc::new(Notify::new());
         let range = PrefetchRange { file: Arc::clone(file), position, len, done: Arc::clone(&done) };
         let mut queue = self.queue.lock();
-        if queue.closed {
+        if queue.is_closed {
             return None;
         }
         queue.ranges.push_back(range);
@@ -124,7 +124,7 @@ impl ColdReads {
             if let Some(range) = queue.ranges.pop_front() {
                 return Some(range);
             }
-            if queue.closed {
+            if queue.is_closed {
                 return None;
             }
             self.wakeup.wait(&mut queue);
@@ -133,7 +133,7 @@ impl ColdReads {
 
     /// Makes every [`ColdReads::run`] return once the queue is empty.
     pub fn close(&self) {
-        self.queue.lock().closed = true;
+        self.queue.lock().is_closed = true;
         self.wakeup.notify_all();
     }
 }
@@ -144,7 +144,7 @@ impl PrefetchRange {
     }
 
     fn evict_from_page_cache(&self) {
-        self.file.drop_behind(self.position, self.len);
+        self.file.evict_from_cache(self.position, self.len);
     }
 }
 
@@ -183,7 +183,7 @@ mod tests {
     #[derive(Debug, Default)]
     struct UncachedFile {
         read_end: AtomicU64,
-        dropped: Mutex<Vec<u64>>,
+        evicted_positions: Mutex<Vec<u64>>,
     }
 
     impl SendFile for UncachedFile {
@@ -196,8 +196,8 @@ mod tests {
         fn read_ahead(&self, position: u64, len: usize) {
             self.read_end.store(position + len as u64, Ordering::Release);
         }
-        fn drop_behind(&self, position: u64, _: usize) {
-            self.dropped.lock().push(position);
+        fn evict_from_cache(&self, position: u64, _: usize) {
+            self.evicted_positions.lock().push(position);
         }
         fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
             Ok(0)
@@ -231,17 +231,17 @@ mod tests {
         };
         let slow = prefetch(0);
         (1..4).for_each(|at| drop(prefetch(at)));
-        assert!(file.dropped.lock().is_empty(), "nothing should be evicted up to the limit");
+        assert!(file.evicted_positions.lock().is_empty(), "nothing should be evicted up to the limit");
         (4..6).for_each(|at| drop(prefetch(at)));
         assert_eq!(
-            *file.dropped.lock(),
+            *file.evicted_positions.lock(),
             [1, 2].map(|at| at * range as u64),
             "the oldest ranges should be evicted, except one waiting to be sent"
         );
         drop(slow);
         reads.evict_unused();
-        assert_eq!(file.dropped.lock().len(), 6);
+        assert_eq!(file.evicted_positions.lock().len(), 6);
         reads.evict_unused();
-        assert_eq!(file.dropped.lock().len(), 6, "once");
+        assert_eq!(file.evicted_positions.lock().len(), 6, "once");
     }
 }

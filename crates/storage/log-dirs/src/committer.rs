@@ -42,7 +42,7 @@ pub trait Commit: Send + Sync {
 
 #[derive(Default)]
 struct Queue {
-    dirty: Vec<Arc<dyn Commit>>,
+    dirty_members: Vec<Arc<dyn Commit>>,
     /// See [`Committer::has_waiters`].
     has_waiters: bool,
     /// Members that no request waits for. They are committed at `deferred_deadline`.
@@ -55,7 +55,7 @@ struct Queue {
     is_thread_waiting: bool,
     /// Duration of the last round.
     last_commit_duration: Duration,
-    closing: bool,
+    is_closing: bool,
     /// The first disk error of the log directory. `is_failure_reported` is set once it has been reported.
     failure: Option<DiskError>,
     is_failure_reported: bool,
@@ -65,7 +65,7 @@ struct Queue {
 pub struct GroupCommit {
     members: Vec<Arc<dyn Commit>>,
     /// Indexes of the members that have data to sync, parallel to `pending_syncs`.
-    dirty: Vec<usize>,
+    dirty_indexes: Vec<usize>,
     pending_syncs: Vec<PendingLogSync>,
     /// The disk error that prevents any further sync.
     error: Option<DiskError>,
@@ -80,7 +80,8 @@ impl GroupCommit {
         error: Option<DiskError>,
         started_at: Monotonic,
     ) -> GroupCommit {
-        let mut round = GroupCommit { members, dirty: Vec::new(), pending_syncs: Vec::new(), error, started_at };
+        let mut round =
+            GroupCommit { members, dirty_indexes: Vec::new(), pending_syncs: Vec::new(), error, started_at };
         for at in 0..round.members.len() {
             if round.error.is_some() {
                 break;
@@ -88,7 +89,7 @@ impl GroupCommit {
             match round.members[at].take_pending_sync(committer) {
                 Ok(None) => {}
                 Ok(Some(ticket)) => {
-                    round.dirty.push(at);
+                    round.dirty_indexes.push(at);
                     round.pending_syncs.push(ticket);
                 }
                 Err(error) => round.error = Some(error),
@@ -108,12 +109,14 @@ impl GroupCommit {
 impl Queue {
     /// Returns whether there are members to commit or a failure to report.
     fn has_work(&self, now: Monotonic) -> bool {
-        !self.dirty.is_empty() || (self.failure.is_some() && !self.is_failure_reported) || self.is_deferred_due(now)
+        !self.dirty_members.is_empty()
+            || (self.failure.is_some() && !self.is_failure_reported)
+            || self.is_deferred_due(now)
     }
 
     /// Returns whether the deferred members are due.
     fn is_deferred_due(&self, now: Monotonic) -> bool {
-        self.deferred_deadline.is_some_and(|due| due <= now || self.closing || self.failure.is_some())
+        self.deferred_deadline.is_some_and(|due| due <= now || self.is_closing || self.failure.is_some())
     }
 
     /// Returns the earliest deadline of a timer or deferred commit.
@@ -122,7 +125,7 @@ impl Queue {
     }
 
     fn take_members(&mut self, now: Monotonic) -> Vec<Arc<dyn Commit>> {
-        let mut members = std::mem::take(&mut self.dirty);
+        let mut members = std::mem::take(&mut self.dirty_members);
         self.has_waiters = false;
         if self.is_deferred_due(now) {
             members.append(&mut self.deferred);
@@ -185,11 +188,11 @@ impl Committer {
     fn push(&self, members: Vec<Arc<dyn Commit>>, is_awaited: bool) {
         let mut queue = self.queue.lock();
         queue.has_waiters |= is_awaited && !members.is_empty();
-        let wake = queue.dirty.is_empty();
+        let wake = queue.dirty_members.is_empty();
         if wake {
-            queue.dirty = members;
+            queue.dirty_members = members;
         } else {
-            queue.dirty.extend(members);
+            queue.dirty_members.extend(members);
         }
         drop(queue);
         if wake {
@@ -210,7 +213,7 @@ impl Committer {
             drop(queue);
             return self.enqueue_all(members);
         }
-        queue.dirty.extend(members);
+        queue.dirty_members.extend(members);
         drop(queue);
         self.commit(sync, lost);
     }
@@ -242,14 +245,14 @@ impl Committer {
 
     /// Makes [`Committer::run`] return once its queue is empty.
     pub fn close(&self) {
-        self.queue.lock().closing = true;
+        self.queue.lock().is_closing = true;
         self.wakeup.notify_one();
     }
 
     /// Drops all queued members without committing them, which breaks their reference cycle with the committer.
     pub fn abandon(&self) {
         let mut queue = self.queue.lock();
-        let waiting = (std::mem::take(&mut queue.dirty), std::mem::take(&mut queue.deferred));
+        let waiting = (std::mem::take(&mut queue.dirty_members), std::mem::take(&mut queue.deferred));
         let reminders = std::mem::take(&mut queue.timers);
         queue.deferred_deadline = None;
         drop(queue);
@@ -281,9 +284,9 @@ impl Committer {
             if queue.is_committing {
                 queue.is_thread_waiting = true;
                 self.wakeup.wait(&mut queue);
-            } else if queue.has_work(now) || due.is_some_and(|due| due <= now || queue.closing) {
+            } else if queue.has_work(now) || due.is_some_and(|due| due <= now || queue.is_closing) {
                 return true;
-            } else if queue.closing {
+            } else if queue.is_closing {
                 return false;
             } else if let Some(due) = due {
                 let _timed_out = self.wakeup.wait_for(&mut queue, due.since(now));
@@ -296,7 +299,7 @@ impl Committer {
     /// Starts the next round. Returns `None` if there is nothing to commit or another round is in progress.
     pub fn start_commit(&self) -> Option<GroupCommit> {
         let (mut queue, now) = (self.queue.lock(), self.now());
-        let is_closing = queue.closing;
+        let is_closing = queue.is_closing;
         let due: Vec<_> = queue.timers.extract_if(.., |(at, _)| *at <= now || is_closing).collect();
         if !due.is_empty() {
             MutexGuard::unlocked(&mut queue, || due.into_iter().for_each(|(at, member)| member.on_timer(at)));
@@ -326,7 +329,7 @@ impl Committer {
         };
         // An error from elsewhere also fails the round, because syncs that succeed after an error cannot be trusted.
         let Some(error) = broken else {
-            let synced = round.dirty.iter().zip(&round.pending_syncs);
+            let synced = round.dirty_indexes.iter().zip(&round.pending_syncs);
             synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).on_sync_complete(ticket));
             return;
         };

@@ -17,7 +17,7 @@ pub struct FlushTasks {
     pub checkpoint_log_starts: bool,
     /// Flush the logs whose closed segments must be on disk before they can be compacted or uploaded.
     pub flush_closed_segments: bool,
-    closing: bool,
+    is_closing: bool,
 }
 
 /// The pending flush requests of one log directory.
@@ -60,7 +60,7 @@ impl Flusher {
 
     /// Makes [`Flusher::run`] return. Pending tasks are left to the shutdown sequence.
     pub fn close(&self) {
-        self.pending.lock().closing = true;
+        self.pending.lock().is_closing = true;
         self.wakeup.notify_one();
     }
 
@@ -73,7 +73,7 @@ impl Flusher {
                 while *tasks == FlushTasks::default() {
                     self.wakeup.wait(&mut tasks);
                 }
-                if tasks.closing {
+                if tasks.is_closing {
                     return;
                 }
                 std::mem::take(&mut *tasks)

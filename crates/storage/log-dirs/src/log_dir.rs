@@ -20,7 +20,7 @@ pub struct LogDirHandle {
     /// The group committer, which makes acknowledged records durable.
     pub committer: Arc<Committer>,
     /// The write-ahead file, which makes small appends durable before their segments are synced.
-    pub write_ahead: Arc<WriteAheadLog>,
+    pub wal: Arc<WriteAheadLog>,
     /// The flusher, which syncs segments in the background.
     pub flusher: Arc<Flusher>,
     /// Deleted segments and partitions awaiting removal.
@@ -51,7 +51,7 @@ impl LogDirHandle {
     pub fn new(dir: LogDir, clock: Arc<dyn Clock>, write_ahead: WriteAheadLog, reserve_bytes: i64) -> Self {
         Self {
             space_budget: Arc::new(DiskSpaceBudget::new(reserve_bytes)),
-            write_ahead: Arc::new(write_ahead),
+            wal: Arc::new(write_ahead),
             flusher: Arc::default(),
             deletions: PendingDeletions::new(Arc::clone(&clock)),
             dir,
@@ -110,12 +110,8 @@ impl LogDirHandle {
 
     /// Invalidates the write-ahead entries of a partition that has left this directory. The partition may return with
     /// the same directory name and topic ID, and crash recovery must not replay the old records into it.
-    pub fn invalidate_write_ahead(&self, tp: &TopicPartition, topic_id: Uuid) -> Result<(), DiskError> {
-        self.write_ahead.record_truncation(
-            &WriteAheadKey { dir_name: tp.to_string().into(), topic_id },
-            Offset::ZERO,
-            0,
-        )
+    pub fn invalidate_wal(&self, tp: &TopicPartition, topic_id: Uuid) -> Result<(), DiskError> {
+        self.wal.record_truncation(&WriteAheadKey { dir_name: tp.to_string().into(), topic_id }, Offset::ZERO, 0)
     }
 
     /// Builds a checkpoint of the current partitions with `build` and writes it.
@@ -124,7 +120,7 @@ impl LogDirHandle {
         name: &str,
         build: impl FnOnce() -> OffsetCheckpoint,
     ) -> Result<OffsetCheckpoint, DiskError> {
-        self.write_ahead.check()?;
+        self.wal.check()?;
         let mut removed = self.removed_partitions.lock();
         let checkpoint = build();
         self.dir.store_checkpoint(name, &checkpoint)?;
@@ -135,7 +131,7 @@ impl LogDirHandle {
     /// Checks that the directory still exists, and measures the space available to producers.
     pub fn measure_free_space(&self) {
         if let Err(error) = self.dir.check_exists() {
-            return self.fail(&error);
+            return self.report_failure(&error);
         }
         let Some(space) = self.disk_space().filter(|space| self.space_budget.update(space.usable_bytes)) else {
             return;
@@ -149,14 +145,14 @@ impl LogDirHandle {
     }
 
     /// Registers `callback` to be called when the directory goes offline. Only the first registration takes effect.
-    pub fn on_offline(&self, callback: impl Fn(&DiskError) + Send + Sync + 'static) {
+    pub fn set_on_offline(&self, callback: impl Fn(&DiskError) + Send + Sync + 'static) {
         self.on_offline.get_or_init(|| Box::new(callback));
     }
 
     /// Reports a failure to persist data in this directory. Nothing in it is committed afterward, and the committer
     /// takes it offline.
-    pub fn fail(&self, error: &DiskError) {
-        self.write_ahead.mark_failed(error);
+    pub fn report_failure(&self, error: &DiskError) {
+        self.wal.mark_failed(error);
         self.committer.report_failure(error);
     }
 
@@ -165,7 +161,7 @@ impl LogDirHandle {
     pub fn fail_on_disk_error<T>(&self, done: Result<T, impl Into<LogError>>) -> Result<T, LogError> {
         done.map_err(Into::into).inspect_err(|error| {
             if let LogError::Disk(error) = error {
-                self.fail(error);
+                self.report_failure(error);
             }
         })
     }
@@ -187,7 +183,7 @@ impl LogDirHandle {
     }
 
     /// Marks the directory as offline at startup, before it has any partitions.
-    pub fn fail_at_start(&self, error: &DiskError) {
+    pub fn mark_offline_at_startup(&self, error: &DiskError) {
         self.offline.store(true, Ordering::Release);
         self.committer.report_failure(error);
     }

@@ -11,7 +11,7 @@ pub struct SegmentFile {
     /// The reader, which keeps the file open but does not prevent its removal.
     pub file: SegmentReader,
     /// Position from which the data was written recently and is assumed to be in the page cache.
-    pub cached_from: u64,
+    pub cached_from_position: u64,
 }
 
 impl SendFile for SegmentFile {
@@ -21,7 +21,7 @@ impl SendFile for SegmentFile {
 
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         // Do not wait for a removed file: sending it fails immediately.
-        position >= self.cached_from || self.file.get().is_none_or(|file| file.is_in_memory(position, len))
+        position >= self.cached_from_position || self.file.get().is_none_or(|file| file.is_in_memory(position, len))
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
@@ -29,7 +29,7 @@ impl SendFile for SegmentFile {
         let _ignored = self.file.get().map(|file| file.read_ahead(position, len));
     }
 
-    fn drop_behind(&self, position: u64, len: usize) {
+    fn evict_from_cache(&self, position: u64, len: usize) {
         if let Some(file) = self.file.get() {
             file.evict_from_cache(position, len);
         }

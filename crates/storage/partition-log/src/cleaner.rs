@@ -436,19 +436,19 @@ impl SourceBatches<'_> {
         }
         self.buffer.drain(..self.buffer_position);
         self.buffer_position = 0;
-        let held = self.buffer.len();
+        let buffered_len = self.buffer.len();
         let left = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX);
-        let read_len = READ.max(len - held).min(left);
-        self.buffer.resize(held + read_len, 0);
+        let read_len = READ.max(len - buffered_len).min(left);
+        self.buffer.resize(buffered_len + read_len, 0);
         // Keep cached data cached: it is read twice, and disk reads delay producers' syncs. Data that came from disk
         // has no other readers, so drop it rather than let it evict recent records.
         self.throttle.before_disk_io();
         let is_cold = !self.file.is_in_memory(self.position, read_len);
         let read = self
             .file
-            .read_at(&mut self.buffer[held..], self.position)
+            .read_at(&mut self.buffer[buffered_len..], self.position)
             .map_err(DiskError::context("read", &self.path))?;
-        self.buffer.truncate(held + read);
+        self.buffer.truncate(buffered_len + read);
         if is_cold {
             self.file.evict_from_cache(self.position, read);
         }

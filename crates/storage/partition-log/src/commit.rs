@@ -26,13 +26,13 @@ const MAX_GROWTH_BYTES: u64 = 16 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Committed {
     /// There was nothing to sync.
-    Nothing,
+    NothingToSync,
     /// Each file was synced.
     Files,
     /// The write-ahead file was synced once.
-    WriteAhead,
+    WalSynced,
     /// The whole file system was synced once.
-    FileSystem,
+    FileSystemSynced,
 }
 
 /// Makes all pending syncs in `tickets` durable. `root` is their log directory.
@@ -60,18 +60,18 @@ fn make_durable(
     write_ahead: Option<&WriteAheadLog>,
     tickets: &[PendingLogSync],
 ) -> Result<Committed, DiskError> {
-    let dirs: Vec<&PathBuf> = distinct(tickets.iter().flat_map(|ticket| &ticket.dirs));
+    let dirs: Vec<&PathBuf> = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
     let writes: usize = tickets.iter().map(|ticket| ticket.writes.len()).sum();
     if dirs.len() > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root);
     }
-    let mut method = Committed::Nothing;
+    let mut method = Committed::NothingToSync;
     if let Some(write_ahead) = write_ahead
         && should_use_wal(write_ahead, tickets)
         && write_ahead.append(tickets)?
     {
         sync_each(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
-        method = Committed::WriteAhead;
+        method = Committed::WalSynced;
     } else if writes > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root);
     } else if writes > 0 {
@@ -80,7 +80,7 @@ fn make_durable(
     }
     for dir in dirs {
         sync_partition_dir(disk, dir)?;
-        method = if method == Committed::Nothing { Committed::Files } else { method };
+        method = if method == Committed::NothingToSync { Committed::Files } else { method };
     }
     Ok(method)
 }
@@ -99,7 +99,7 @@ fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bo
     is_cheaper && bytes <= write_ahead.max_commit_bytes()
 }
 
-fn distinct<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
+fn distinct_dirs<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
     let mut dirs: Vec<_> = dirs.collect();
     dirs.sort();
     dirs.dedup();
@@ -146,7 +146,7 @@ fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::
 
 fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError> {
     disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))?;
-    Ok(Committed::FileSystem)
+    Ok(Committed::FileSystemSynced)
 }
 
 /// Performs the first half of a flush: syncs the files of all pending flushes. Afterward, call
@@ -191,7 +191,7 @@ fn sync_paths(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), Di
 ///
 /// Returns the first disk error. A failed sync must not be retried.
 pub fn flush_names(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
-    let dirs = distinct(tickets.iter().flat_map(|ticket| &ticket.dirs));
+    let dirs = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
     if dirs.len() > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root).map(drop);
     }

@@ -350,16 +350,21 @@ impl LogDir {
         }
     }
 
-    /// Renames a partition directory and returns its new path. `reason` is the suffix: `delete` for removal, or `stray`
+    /// Renames a partition directory and returns its new path. `dir_suffix` is the suffix: `delete` for removal, or `stray`
     /// for a partition that belongs to no topic. `unique` makes the name unique. The rename is durable after
     /// [`LogDir::sync_names`].
     ///
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn rename_with_suffix(&self, tp: &TopicPartition, unique: Uuid, reason: &str) -> Result<PathBuf, DiskError> {
+    pub fn rename_with_suffix(
+        &self,
+        tp: &TopicPartition,
+        unique: Uuid,
+        dir_suffix: &str,
+    ) -> Result<PathBuf, DiskError> {
         let from = self.partition_dir(tp).path();
-        let suffix = format!("-{}.{:032x}-{reason}", tp.partition, unique.0);
+        let suffix = format!("-{}.{:032x}-{dir_suffix}", tp.partition, unique.0);
         // Directory names are limited to 255 bytes, so truncate a long topic name as Kafka does.
         let topic = &tp.topic[..tp.topic.len().min(255 - suffix.len())];
         let to = self.path.join(format!("{topic}{suffix}"));

@@ -226,12 +226,12 @@ impl<E: IndexEntry> Index<E> {
 
     /// Truncates the file, currently `len` bytes long, to the loaded entries.
     pub(crate) fn truncate_file(&self, disk: &dyn Disk, path: &Path, len: u64) -> Result<(), DiskError> {
-        let retained = (self.entries_on_disk * E::SIZE) as u64;
-        if retained == len {
+        let retained_bytes = (self.entries_on_disk * E::SIZE) as u64;
+        if retained_bytes == len {
             return Ok(());
         }
         let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
-        file.set_len(retained).map_err(DiskError::context("cut", path))
+        file.set_len(retained_bytes).map_err(DiskError::context("cut", path))
     }
 
     fn read_entry(&self, disk: &dyn Disk, path: &Path, at: usize) -> Result<E, DiskError> {
@@ -401,14 +401,14 @@ impl<E: IndexEntry> Index<E> {
         while self.buffered.last().is_some_and(|entry| beyond(*entry)) {
             self.buffered.pop();
         }
-        let retained = self.entries_on_disk;
+        let retained_count = self.entries_on_disk;
         while self.buffered.is_empty()
             && self.entries_on_disk > 0
             && beyond(self.read_entry(disk, path, self.entries_on_disk - 1)?)
         {
             self.entries_on_disk -= 1;
         }
-        if self.entries_on_disk < retained {
+        if self.entries_on_disk < retained_count {
             let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
             file.set_len((self.entries_on_disk * E::SIZE) as u64).map_err(DiskError::context("cut", path))?;
         }

@@ -120,7 +120,7 @@ pub struct Log {
     truncation_count: u64,
     /// The write-ahead file that can make appends durable before the segments are synced, and the topic ID to tag them
     /// with.
-    write_ahead: Option<(Arc<WriteAheadLog>, Uuid)>,
+    wal: Option<(Arc<WriteAheadLog>, Uuid)>,
     /// Cached search for the maximum timestamp since the log start offset moved; see `max_timestamp`.
     max_timestamp_scan: Option<Box<max_timestamp::StartSegmentScan>>,
     /// The error that took the log offline.
@@ -241,7 +241,7 @@ impl Log {
     /// Returns whether batches from [`Log::append_buffered`] are still buffered.
     #[must_use]
     pub fn has_buffered(&self) -> bool {
-        self.segments.last().is_some_and(|segment| !segment.buffered().is_empty())
+        self.segments.last().is_some_and(|segment| !segment.buffered_bytes().is_empty())
     }
 
     /// Writes the batches buffered by [`Log::append_buffered`].
@@ -304,11 +304,14 @@ impl Log {
         header: &BatchHeader,
         write: Write,
     ) -> Result<(), AppendError> {
-        self.offline_on_error(|log| log.write_or_fail(now, bytes, header, write))
+        self.mark_offline_on_error(|log| log.write_or_fail(now, bytes, header, write))
     }
 
     /// Runs one step of an append, and takes the log offline if it fails.
-    fn offline_on_error<T>(&mut self, step: impl FnOnce(&mut Log) -> Result<T, DiskError>) -> Result<T, AppendError> {
+    fn mark_offline_on_error<T>(
+        &mut self,
+        step: impl FnOnce(&mut Log) -> Result<T, DiskError>,
+    ) -> Result<T, AppendError> {
         step(self).map_err(|error| {
             self.mark_offline(error.clone());
             AppendError::Offline(error)

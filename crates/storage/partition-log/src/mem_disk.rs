@@ -45,7 +45,7 @@ struct DiskState {
     rng: SeededRng,
     files: Vec<File>,
     names: DirectoryTree,
-    locked: BTreeSet<PathBuf>,
+    locked_paths: BTreeSet<PathBuf>,
     /// Number of operations left before every write and sync fails. `None` means never.
     ops_until_failure: Option<u64>,
     /// Pending faults, each with the number of matching operations to allow before it triggers.
@@ -55,7 +55,7 @@ struct DiskState {
     /// Number of writes, syncs and directory changes so far.
     operations: u64,
     /// Number of reads so far.
-    reads: u64,
+    read_count: u64,
     /// Value of `operations` at which a power loss is simulated.
     power_loss_at: Option<u64>,
     /// The disk state left by that power loss.
@@ -82,7 +82,7 @@ impl DiskLock for MemLock {}
 
 impl Drop for MemLock {
     fn drop(&mut self) {
-        lock_unpoisoned(&self.shared).locked.remove(&self.path);
+        lock_unpoisoned(&self.shared).locked_paths.remove(&self.path);
     }
 }
 
@@ -91,7 +91,7 @@ fn lock_unpoisoned<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn eio(operation: &str) -> io::Error {
+fn io_error(operation: &str) -> io::Error {
     io::Error::other(format!("{operation}: input/output error"))
 }
 
@@ -101,12 +101,12 @@ impl DiskState {
             rng: SeededRng::new(seed),
             files: Vec::new(),
             names: DirectoryTree::new(),
-            locked: BTreeSet::new(),
+            locked_paths: BTreeSet::new(),
             ops_until_failure: None,
             faults: Vec::new(),
             faults_triggered: 0,
             operations: 0,
-            reads: 0,
+            read_count: 0,
             power_loss_at: None,
             crashed_disk: None,
             free_bytes: DEFAULT_FREE_BYTES,
@@ -179,7 +179,7 @@ impl DiskState {
         self.free_bytes -= grows.min(self.free_bytes);
         self.faults_triggered += u64::from(is_full && fault.is_none());
         match fault {
-            Some(_) => Err(eio("write")),
+            Some(_) => Err(io_error("write")),
             None if is_full => Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
             None => Ok(()),
         }
@@ -190,7 +190,7 @@ impl DiskState {
         if self.take_triggered_fault(&[DiskFault::Sync]).is_some() {
             let DiskState { files, rng, .. } = self;
             files[number].fail_sync(rng);
-            return Err(eio("sync"));
+            return Err(io_error("sync"));
         }
         self.files[number].sync();
         Ok(())
@@ -262,8 +262,8 @@ impl FaultyMemDisk {
 
     /// Returns the number of reads so far.
     #[must_use]
-    pub fn reads(&self) -> u64 {
-        lock_unpoisoned(&self.shared).reads
+    pub fn read_count(&self) -> u64 {
+        lock_unpoisoned(&self.shared).read_count
     }
 
     /// Returns the disk as it would be after a power loss now: everything synced, plus an arbitrary part of the rest.
@@ -299,9 +299,9 @@ impl DiskFile for MemFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let mut shared = lock_unpoisoned(&self.shared);
         if shared.take_triggered_fault(&[DiskFault::Read]).is_some() {
-            return Err(eio("read"));
+            return Err(io_error("read"));
         }
-        shared.reads += 1;
+        shared.read_count += 1;
         let live = &shared.files[self.inode].cached;
         let from = usize::try_from(position).map_err(io::Error::other)?.min(live.len());
         let len = buf.len().min(live.len() - from);
@@ -421,7 +421,7 @@ impl Disk for FaultyMemDisk {
             // Fail only the files under this directory. A real kernel would also report the error to a later sync of a
             // file in another directory, but this disk reports each error once.
             names.files_below(path)?.into_iter().for_each(|number| files[number].fail_sync(rng));
-            return Err(eio("syncfs"));
+            return Err(io_error("syncfs"));
         }
         files.iter_mut().for_each(File::sync);
         names.sync_all();
@@ -434,7 +434,7 @@ impl Disk for FaultyMemDisk {
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         let mut shared = lock_unpoisoned(&self.shared);
-        if !shared.locked.insert(path.to_owned()) {
+        if !shared.locked_paths.insert(path.to_owned()) {
             return Ok(None);
         }
         Ok(Some(Box::new(MemLock { path: path.to_owned(), shared: Arc::clone(&self.shared) })))

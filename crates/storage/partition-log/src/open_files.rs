@@ -48,7 +48,7 @@ impl FileLimitedDisk {
         Self { disk, files_max: files_max.max(1), clock: Mutex::default() }
     }
 
-    fn admit(&self, file: &Arc<OpenFile>) {
+    fn track_file(&self, file: &Arc<OpenFile>) {
         let file = Arc::downgrade(file);
         let mut clock = lock_unpoisoned(&self.clock);
         if clock.files.len() < self.files_max {
@@ -78,7 +78,7 @@ impl DiskWrapper for FileLimitedDisk {
     }
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
         let reader = self.disk.open_segment(path, mode)?;
-        self.admit(reader.shared_file());
+        self.track_file(reader.shared_file());
         Ok(reader)
     }
 }

@@ -66,7 +66,7 @@ pub struct ProducerEntry {
     idle_since: Option<Monotonic>,
     /// Whether the entry came from a snapshot, which keeps only the last batch, so that the log may hold more of the
     /// deduplication window.
-    pub(crate) has_partial_window: bool,
+    pub(crate) has_partial_dedup_window: bool,
 }
 
 impl ProducerEntry {
@@ -80,7 +80,7 @@ impl ProducerEntry {
             txn_first_offset: None,
             last_marker: transactions::LastMarker::default(),
             idle_since: None,
-            has_partial_window: false,
+            has_partial_dedup_window: false,
         }
     }
 
@@ -106,7 +106,7 @@ pub enum ProducerStateError {
     },
     /// There is a sequence gap before this batch, or it is an old batch that is no longer tracked.
     #[error("out-of-order sequence {actual} from producer {id}; the last sequence was {last_sequence}")]
-    OutOfOrder {
+    OutOfOrderSequence {
         /// The producer ID.
         id: ProducerId,
         /// Sequence number of the producer's last record.
@@ -142,7 +142,7 @@ impl From<ProducerStateError> for ApiError {
     fn from(error: ProducerStateError) -> Self {
         let code = match error {
             ProducerStateError::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
-            ProducerStateError::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
+            ProducerStateError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
             ProducerStateError::NoTransaction { .. } | ProducerStateError::NotTransactional { .. } => {
                 ErrorCode::InvalidTxnState
             }
@@ -202,7 +202,7 @@ impl ProducerStates {
             return if is_sequence_reset {
                 Ok(None)
             } else {
-                Err(ProducerStateError::OutOfOrder { id, last_sequence: -1, actual })
+                Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: -1, actual })
             };
         }
         let last_sequence = header.last_sequence();
@@ -214,7 +214,7 @@ impl ProducerStates {
         }
         let last = entry.last_sequence();
         let follows = i64::from(actual) == i64::from(last) + 1 || (actual == 0 && last == i32::MAX);
-        if follows { Ok(None) } else { Err(ProducerStateError::OutOfOrder { id, last_sequence: last, actual }) }
+        if follows { Ok(None) } else { Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: last, actual }) }
     }
 
     /// Applies a batch that was appended at `now`. For a transaction marker, `marker` holds the coordinator epoch and
@@ -228,7 +228,7 @@ impl ProducerStates {
         if header.producer_epoch != entry.epoch {
             entry.epoch = header.producer_epoch;
             entry.batches.clear();
-            entry.has_partial_window = false;
+            entry.has_partial_dedup_window = false;
         }
         entry.last_timestamp = header.max_timestamp;
         entry.last_active = now;
@@ -245,7 +245,7 @@ impl ProducerStates {
             entry.batches.pop_front();
         }
         entry.batches.push_back(ProducerBatch::from_header(header));
-        entry.has_partial_window &= entry.batches.len() < BATCHES_MAX;
+        entry.has_partial_dedup_window &= entry.batches.len() < BATCHES_MAX;
         if header.is_transactional() && entry.txn_first_offset.is_none() {
             entry.txn_first_offset = Some(header.base_offset);
             self.open.insert(header.base_offset, header.producer_id);
@@ -300,8 +300,8 @@ impl ProducerStates {
 
     /// For a producer with an incomplete window, returns its epoch, the first known offset and the number of missing
     /// batches.
-    pub(crate) fn partial_window(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {
-        let entry = self.producers.get(&id).filter(|entry| entry.has_partial_window)?;
+    pub(crate) fn partial_dedup_window(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {
+        let entry = self.producers.get(&id).filter(|entry| entry.has_partial_dedup_window)?;
         let first = entry.batches.front()?;
         Some((entry.epoch, first.first_offset, BATCHES_MAX.saturating_sub(entry.batches.len())))
     }
@@ -309,7 +309,7 @@ impl ProducerStates {
     /// Completes a producer's window with the batches that precede the known ones, given oldest first.
     pub(crate) fn complete(&mut self, id: ProducerId, earlier: impl DoubleEndedIterator<Item = BatchHeader>) {
         let Some(entry) = self.producers.get_mut(&id) else { return };
-        entry.has_partial_window = false;
+        entry.has_partial_dedup_window = false;
         for header in earlier.rev() {
             entry.batches.push_front(ProducerBatch::from_header(&header));
         }

@@ -64,7 +64,7 @@ pub(crate) struct Segment {
     buffered: Option<Box<BufferedBatches>>,
     pub(crate) offsets: Index<OffsetEntry>,
     pub(crate) time_index: Index<TimeEntry>,
-    bytes_since_index: u64,
+    bytes_since_index_entry: u64,
     /// The largest timestamp and the last offset of its batch. `None` until computed, for a segment loaded from a
     /// directory listing.
     max_timestamp: Option<(Timestamp, Offset)>,
@@ -112,7 +112,7 @@ impl Segment {
             buffered: None,
             offsets: Index::empty(),
             time_index: Index::empty(),
-            bytes_since_index: 0,
+            bytes_since_index_entry: 0,
             max_timestamp: None,
             first_timestamp: None,
             first_append_time: Timestamp::NONE,
@@ -138,7 +138,7 @@ impl Segment {
             return Err(failure.clone());
         }
         let file = self.get_or_open_file(disk, dir)?;
-        let bytes = self.buffered();
+        let bytes = self.buffered_bytes();
         let written = file.write_all_at(&[bytes], self.size - bytes.len() as u64);
         let written = written.map_err(DiskError::with_context("append to", || dir.file(self.base, "log")));
         match &written {
@@ -154,7 +154,7 @@ impl Segment {
     }
 
     /// Returns the buffered batches.
-    pub(crate) fn buffered(&self) -> &[u8] {
+    pub(crate) fn buffered_bytes(&self) -> &[u8] {
         self.buffered.as_deref().map_or(&[], |unwritten| &unwritten.bytes)
     }
 
@@ -200,18 +200,18 @@ impl Segment {
     }
 
     /// Takes the byte range not yet covered by a pending sync. The pending sync normally holds no descriptor of its
-    /// own, because a group commit can cover ten thousand logs. With `keeps_open` it does, for callers that cannot
+    /// own, because a group commit can cover ten thousand logs. With `keep_open` it does, for callers that cannot
     /// reopen the file.
     pub(crate) fn take_unsynced_range(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
-        keeps_open: bool,
+        keep_open: bool,
     ) -> Result<Option<UnsyncedWrite>, DiskError> {
         self.write_buffered(disk, dir)?;
         let Some(start) = self.first_dirty_position.take().filter(|start| *start < self.size) else { return Ok(None) };
         let file = match &self.file {
-            Some(open) if !keeps_open => Arc::clone(open),
+            Some(open) if !keep_open => Arc::clone(open),
             _ => OpenFile::new(self.file(disk, dir)?),
         };
         Ok(Some(UnsyncedWrite { file, base: self.base, start, end: self.size }))
@@ -231,9 +231,9 @@ impl Segment {
         // Write the first batch after a commit immediately. It is often the only one, and the committer would otherwise
         // do the writes of all partitions sequentially.
         let may_wait = write == Write::Buffered && self.first_dirty_position.is_some();
-        let ends_buffer = write == Write::Immediate && !self.buffered().is_empty();
+        let ends_buffer = write == Write::Immediate && !self.buffered_bytes().is_empty();
         let is_buffered = (may_wait || ends_buffer) && header.size <= MAX_BUFFERED_BATCH_BYTES;
-        if !is_buffered || self.buffered().len() + header.size > BUFFER_BYTES_MAX {
+        if !is_buffered || self.buffered_bytes().len() + header.size > BUFFER_BYTES_MAX {
             self.write_buffered(disk, dir)?;
         }
         // Mark the segment dirty first, because a failed write may have written part of the data.
@@ -296,15 +296,15 @@ impl Segment {
         if header.max_timestamp > max {
             self.max_timestamp = Some((header.max_timestamp, header.last_offset()));
         }
-        if self.bytes_since_index > index_interval {
+        if self.bytes_since_index_entry > index_interval {
             let relative_offset = self.relative_offset(header.last_offset());
             let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
             let entry = OffsetEntry { relative_offset, position };
             self.offsets.append(disk, || dir.file(self.base, "index"), entry)?;
             self.append_time_entry(disk, dir)?;
-            self.bytes_since_index = 0;
+            self.bytes_since_index_entry = 0;
         }
-        self.bytes_since_index += header.size as u64;
+        self.bytes_since_index_entry += header.size as u64;
         Ok(())
     }
 
@@ -433,7 +433,7 @@ impl Segment {
         if let Some(found) = self.locate_large_batch(disk, dir, offset)? {
             return Ok(Some(found));
         }
-        self.search(disk, dir, offset, |header| header.last_offset() >= offset)
+        self.search_batches(disk, dir, offset, |header| header.last_offset() >= offset)
     }
 
     /// Fast path for large batches, where each index entry covers one batch, so the preceding batch need not be read.
@@ -465,14 +465,14 @@ impl Segment {
     ///
     /// Indexes have no checksum, and trusting a corrupt one would skip records. The index is therefore used only if it
     /// points to a batch that starts at or before `offset`; otherwise the segment is scanned from its start.
-    fn search(
+    fn search_batches(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
         offset: Offset,
         predicate: impl Fn(&BatchHeader) -> bool,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        let from = self.position_before(disk, dir, offset)?;
+        let from = self.indexed_position_for_offset(disk, dir, offset)?;
         let mut first = None;
         let found = self.scan(disk, dir, from, |header| {
             let base_offset = *first.get_or_insert(header.base_offset);
@@ -494,11 +494,16 @@ impl Segment {
         dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<u64, ReadError> {
-        let found = self.search(disk, dir, offset, |header| header.base_offset >= offset)?;
+        let found = self.search_batches(disk, dir, offset, |header| header.base_offset >= offset)?;
         Ok(found.map_or(self.size, |found| found.position))
     }
 
-    fn position_before(&mut self, disk: &dyn Disk, dir: &PartitionDirPath, offset: Offset) -> Result<u64, DiskError> {
+    fn indexed_position_for_offset(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        offset: Offset,
+    ) -> Result<u64, DiskError> {
         let base = self.base;
         let entry = self.offsets.floor(disk, || dir.file(base, "index"), offset.0 - base.0)?;
         Ok(entry.map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0)))
@@ -605,13 +610,13 @@ impl Segment {
     /// Resumes indexing as if all batches up to `header`, the batch of the last index entry, had been processed.
     pub(crate) fn resume_indexing_after(&mut self, header: &BatchHeader, newest: (Timestamp, Offset)) {
         self.max_timestamp = Some(newest);
-        self.bytes_since_index = header.size as u64;
+        self.bytes_since_index_entry = header.size as u64;
     }
 
     /// Restores the number of bytes since the last index entry, which appends need after a clean start.
     pub(crate) fn restore_bytes_since_index(&mut self) {
         let indexed = self.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
-        self.bytes_since_index = self.size.saturating_sub(indexed);
+        self.bytes_since_index_entry = self.size.saturating_sub(indexed);
     }
 
     /// Truncates the segment to `size` bytes, which must be a batch boundary, and removes the later index entries.

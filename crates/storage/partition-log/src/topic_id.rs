@@ -19,13 +19,13 @@ pub enum Owner {
     /// The expected topic.
     Expected,
     /// No topic yet: the file or the directory is missing.
-    None,
+    Unassigned,
     /// Another topic, such as a deleted one with the same name.
-    Other(Uuid),
+    OtherTopic(Uuid),
 }
 
 /// Returns the contents of the file for topic `id`.
-pub(crate) fn file_contents(id: Uuid) -> String {
+pub(crate) fn partition_metadata_text(id: Uuid) -> String {
     format!("version: 0\ntopic_id: {id}")
 }
 
@@ -52,13 +52,15 @@ pub fn topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<Uuid>, LogError> {
 /// Fails on a disk error or if the file is corrupt, in which case the message states the expected contents.
 pub fn owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
     let file = dir.join(FILE);
-    let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else { return Ok(Owner::None) };
+    let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else {
+        return Ok(Owner::Unassigned);
+    };
     let found = parse_topic_id(&String::from_utf8_lossy(&bytes));
     if found == Some(id) {
         return Ok(Owner::Expected);
     }
     let reason = match found {
-        Some(found) if !is_corrupt(&bytes, id) => return Ok(Owner::Other(found)),
+        Some(found) if !is_corrupt(&bytes, id) => return Ok(Owner::OtherTopic(found)),
         Some(found) => format!(
             "it contains topic id {found}, which is {id} with a flipped bit (random ids are never this similar)"
         ),
@@ -73,7 +75,7 @@ pub fn owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
 
 /// Returns whether the file differs from that of topic `id` in only a few bytes.
 pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
-    let (found, expected) = (bytes.trim_ascii_end(), file_contents(id));
+    let (found, expected) = (bytes.trim_ascii_end(), partition_metadata_text(id));
     let differ = || found.iter().zip(expected.as_bytes()).filter(|(found, expected)| found != expected).count();
     found.len() == expected.len() && (1..=MAX_CORRUPT_BYTES).contains(&differ())
 }
@@ -92,7 +94,7 @@ pub(crate) fn owner_allowing_corruption(disk: &dyn Disk, dir: &Path, id: Uuid) -
 
 #[cfg(test)]
 mod tests {
-    use super::{Owner, file_contents, owner};
+    use super::{Owner, owner, partition_metadata_text};
     use crate::{Disk, FaultyMemDisk, LogError, OpenMode};
     use std::path::Path;
     use types::{SeededRng, Uuid};
@@ -108,7 +110,7 @@ mod tests {
     #[test]
     fn bit_flip_is_not_mistaken_for_another_topic() {
         let id = Uuid(0x1f0e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
-        let intact = file_contents(id).into_bytes();
+        let intact = partition_metadata_text(id).into_bytes();
         assert_eq!(owner_of(&intact, id).unwrap(), Owner::Expected);
         for at in 0..intact.len() {
             for bit in 0..8 {
@@ -129,7 +131,7 @@ mod tests {
     #[test]
     fn other_topic_is_distinguished_from_corruption() {
         let (id, other) = (Uuid::random(&mut SeededRng::new(1)), Uuid::random(&mut SeededRng::new(2)));
-        assert_eq!(owner_of(file_contents(other).as_bytes(), id).unwrap(), Owner::Other(other));
-        assert_eq!(owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(), Owner::None);
+        assert_eq!(owner_of(partition_metadata_text(other).as_bytes(), id).unwrap(), Owner::OtherTopic(other));
+        assert_eq!(owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(), Owner::Unassigned);
     }
 }

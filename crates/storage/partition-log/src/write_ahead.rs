@@ -34,7 +34,9 @@ mod restore;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::pending_sync::{PendingLogSync, WriteAheadKey};
-use block::{CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record, put_prev_block_count, put_truncation, seal};
+use block::{
+    CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record, put_prev_block_count, put_truncation, seal_block,
+};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -186,7 +188,10 @@ impl WriteAheadLog {
     }
 
     /// Runs `work` unless an earlier error was recorded, and records its error. Failed operations are never retried.
-    fn unless_failed<T>(&self, work: impl FnOnce(&Self, &mut Inner) -> Result<T, DiskError>) -> Result<T, DiskError> {
+    fn run_unless_failed<T>(
+        &self,
+        work: impl FnOnce(&Self, &mut Inner) -> Result<T, DiskError>,
+    ) -> Result<T, DiskError> {
         let mut inner = self.lock();
         if let Some(error) = &inner.failed {
             return Err(error.clone());
@@ -218,7 +223,7 @@ impl WriteAheadLog {
     /// # Errors
     ///
     /// Fails in the same cases as [`WriteAheadLog::check`].
-    pub fn wait_and_check(&self) -> Result<(), DiskError> {
+    pub fn wait_for_commit_and_check(&self) -> Result<(), DiskError> {
         drop(self.commit_lock.lock().unwrap_or_else(PoisonError::into_inner));
         self.check()
     }
@@ -266,10 +271,10 @@ impl WriteAheadLog {
     ///
     /// Fails on a disk error, which must not be retried.
     pub fn append(&self, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
-        self.unless_failed(|this, inner| this.append_to(inner, tickets))
+        self.run_unless_failed(|this, inner| this.append_locked(inner, tickets))
     }
 
-    fn append_to(&self, inner: &mut Inner, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
+    fn append_locked(&self, inner: &mut Inner, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
         // A ticket from before a truncation may cover bytes that were removed or replaced, and replay must not restore
         // those.
         if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_truncation_count != self.truncation_count()) {
@@ -314,7 +319,7 @@ impl WriteAheadLog {
 
     fn write_block(&self, inner: &mut Inner, buffer: &mut [u8]) -> Result<(), DiskError> {
         let file = self.file(inner)?;
-        seal(buffer, inner.active.generation, inner.active.block_count);
+        seal_block(buffer, inner.active.generation, inner.active.block_count);
         let len = self.block_bytes(buffer.len());
         let position = FIRST_AREA_POSITION + inner.active.index * self.area_bytes + inner.active.end;
         let area_end = FIRST_AREA_POSITION + (inner.active.index + 1) * self.area_bytes;
@@ -364,7 +369,7 @@ impl WriteAheadLog {
     ///
     /// Fails on a disk error.
     pub fn record_truncation(&self, key: &WriteAheadKey, base: Offset, position: u64) -> Result<(), DiskError> {
-        self.unless_failed(|this, inner| this.record_truncation_locked(inner, key, base, position))
+        self.run_unless_failed(|this, inner| this.record_truncation_locked(inner, key, base, position))
     }
 
     fn record_truncation_locked(
@@ -421,7 +426,7 @@ impl WriteAheadLog {
     /// Fails on a disk error, which must not be retried.
     pub fn retire_area(&self) -> Result<bool, DiskError> {
         let _one_at_a_time = self.retire_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let started = self.unless_failed(|_, inner| {
+        let started = self.run_unless_failed(|_, inner| {
             if inner.active.block_count == 0 {
                 return Ok(None);
             }
@@ -433,8 +438,8 @@ impl WriteAheadLog {
             Ok(Some(found))
         })?;
         let Some((generation, segments)) = started else { return Ok(false) };
-        let synced = self.sync_segments(&segments).and_then(|()| self.wait_and_check());
-        self.unless_failed(|this, inner| {
+        let synced = self.sync_segments(&segments).and_then(|()| self.wait_for_commit_and_check());
+        self.run_unless_failed(|this, inner| {
             synced?;
             // A truncation may have retired everything in the meantime.
             if inner.retiring_area.as_ref().is_some_and(|area| area.generation == generation) {
@@ -501,7 +506,7 @@ impl WriteAheadLog {
     ///
     /// Fails on a disk error.
     pub fn remove(&self) -> Result<(), DiskError> {
-        self.unless_failed(|this, inner| {
+        self.run_unless_failed(|this, inner| {
             inner.file = None;
             remove(this.disk.as_ref(), &this.root)?;
             let first_live_generation = inner.active.generation + 1;

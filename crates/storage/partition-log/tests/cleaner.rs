@@ -150,7 +150,7 @@ impl CompactionThrottle for NoThrottle {
     fn maybe_throttle(&self, _bytes: u64) {}
 }
 
-fn clean(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool {
+fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool {
     let end = log.log_end();
     let bound = log.producers().first_unstable_offset(end).unwrap_or(end);
     if log.cleanable_stats(now, bound).expect("the in-memory disk should not fail").is_none() {
@@ -213,7 +213,7 @@ fn compaction_output_matches_kafka() {
             }
             let now = Timestamp(START_TIME_MS + waited + records);
             let context = format!("{}, cleaning {stage}", case.name);
-            assert_eq!(clean(&disk, &mut log, now), !step.ends_with("nothing"), "{context}");
+            assert_eq!(run_cleaner(&disk, &mut log, now), !step.ends_with("nothing"), "{context}");
             if config.delete {
                 let end = log.log_end();
                 log.apply_retention(now, end)
@@ -322,12 +322,12 @@ fn tombstone_stays_until_log_is_dirty_again() {
     deletion.append(&NewRecord { timestamp: Timestamp(60), key: Some(b"a"), ..NewRecord::default() });
     append(&mut log, &deletion.build());
     (0..20).for_each(|_| append(&mut log, &filler_batch()));
-    assert!(clean(&disk, &mut log, Timestamp(1_000)));
+    assert!(run_cleaner(&disk, &mut log, Timestamp(1_000)));
     let much_later = Timestamp(1_000 + 400 * DAY_MS);
-    assert!(!clean(&disk, &mut log, much_later), "a log without dirty records should not be compacted");
+    assert!(!run_cleaner(&disk, &mut log, much_later), "a log without dirty records should not be compacted");
     (0..20).for_each(|_| append(&mut log, &filler_batch()));
     let before = log.size_bytes();
-    assert!(clean(&disk, &mut log, much_later) && log.size_bytes() < before);
+    assert!(run_cleaner(&disk, &mut log, much_later) && log.size_bytes() < before);
 }
 
 /// Returns a record with a separate key, used to fill segments.
@@ -346,7 +346,7 @@ fn i15_power_loss_during_compaction_loses_no_latest_value() {
             let recovery_point = log.recovery_point();
             assert_eq!(read_all(&mut log), newest, "before compaction");
             disk.schedule_power_loss(operations);
-            assert!(clean(&disk, &mut log, Timestamp(1_000)));
+            assert!(run_cleaner(&disk, &mut log, Timestamp(1_000)));
             let before = log.size_bytes();
             assert_eq!(read_all(&mut log), newest, "seed {seed}: after compaction");
             let Some(left) = disk.take_crashed_disk() else { break };

@@ -12,7 +12,7 @@ mod names;
 pub use chunks::{ChunkIndex, compress_chunk, open_chunk};
 pub use indexes::{IndexKind, Indexes};
 pub use manifest::{Encryption, Manifest};
-pub use names::{object_key, reference_metadata};
+pub use names::{custom_metadata_referencing, object_key};
 
 /// Suffixes of a segment's objects, in upload order.
 pub const SUFFIXES: [&str; 3] = [LOG, INDEXES, MANIFEST];

@@ -66,7 +66,7 @@ pub struct Plan {
     /// IDs of the remote segments to delete.
     pub deletions: Vec<Uuid>,
     /// The segment to upload.
-    pub upload: Option<LocalSegment>,
+    pub segment_to_upload: Option<LocalSegment>,
 }
 
 /// Plans the next actions for a partition that node `me` leads and that has no upload in progress.
@@ -77,7 +77,7 @@ pub fn plan(now: Timestamp, me: NodeId, policy: &TieringPolicy, local: &LocalLog
     Plan {
         log_start,
         deletions: deletions(now, me, local, remote, &cover),
-        upload: next_upload(now, policy, local, remote, log_start),
+        segment_to_upload: next_upload(now, policy, local, remote, log_start),
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn Objec
         Backend::FileSystem(path) => open_local_dir(path),
         Backend::S3 { .. } => s3(backend, retry),
         Backend::Azure { .. } => open_azure(backend, retry),
-        Backend::Google { .. } => open_gcs(backend, retry),
+        Backend::Gcs { .. } => open_gcs(backend, retry),
     }
 }
 
@@ -93,7 +93,7 @@ fn open_azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectSto
 }
 
 fn open_gcs(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
-    let Backend::Google { bucket, credentials, endpoint } = backend else {
+    let Backend::Gcs { bucket, credentials, endpoint } = backend else {
         unreachable!("called only for the Google backend");
     };
     let mut builder = match credentials {

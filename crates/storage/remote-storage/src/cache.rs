@@ -156,10 +156,10 @@ mod tests {
         let (mut loads, mut bytes) = (0, 0);
         for (chunk, part) in (0..CHUNKS).flat_map(|chunk| (0..4).map(move |part| (chunk, part))) {
             for reader in 0..readers {
-                let prefetch = (chunk + 1..CHUNKS).take(2);
+                let next_chunks = (chunk + 1..CHUNKS).take(2);
                 let requested = cache.get_or_insert(&(reader, chunk), 10);
                 let cells =
-                    prefetch.filter_map(|chunk| cache.reserve_for_prefetch(&(reader, chunk), 10)).chain([requested]);
+                    next_chunks.filter_map(|chunk| cache.reserve_for_prefetch(&(reader, chunk), 10)).chain([requested]);
                 loads += cells.filter(|cell| cell.set(()).is_ok()).map(|_| 1_u32).sum::<u32>();
                 bytes = bytes.max(cache.bytes());
                 if part == 3 {

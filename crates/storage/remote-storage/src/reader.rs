@@ -230,10 +230,10 @@ impl Reader {
             let part = manifest.chunks.original_range(at);
             let chunk = self.chunk(copied, manifest, at).await?;
             let to = end.min(part.end);
-            let slice = (from - part.start) as usize..(to - part.start) as usize;
+            let range = (from - part.start) as usize..(to - part.start) as usize;
             // A slice keeps its whole chunk in memory for as long as the client takes to read it, so copy small ones.
-            let is_large = slice.len() * 2 > chunk.len();
-            parts.push(if is_large { chunk.slice(slice) } else { Bytes::copy_from_slice(&chunk[slice]) });
+            let is_large = range.len() * 2 > chunk.len();
+            parts.push(if is_large { chunk.slice(range) } else { Bytes::copy_from_slice(&chunk[range]) });
             if to == part.end {
                 self.part_cache
                     .lower_priority(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::ReadToEnd);
@@ -264,7 +264,11 @@ impl Reader {
     }
 
     /// Returns a position from which a scan finds the record at `offset`.
-    async fn position_before(&self, copied: &RemoteSegmentRef, offset: Offset) -> Result<u64, RemoteStorageError> {
+    async fn indexed_position_for_offset(
+        &self,
+        copied: &RemoteSegmentRef,
+        offset: Offset,
+    ) -> Result<u64, RemoteStorageError> {
         let index = self.index(copied, IndexKind::Offsets).await?;
         let relative = offset.0.saturating_sub(copied.segment.first_offset.0);
         let (entries, _) = index.as_chunks::<8>();
@@ -287,7 +291,7 @@ impl Reader {
         at_least_one: bool,
     ) -> Result<Records, RemoteStorageError> {
         let manifest = self.manifest(copied).await?;
-        let mut position = self.position_before(copied, from).await?;
+        let mut position = self.indexed_position_for_offset(copied, from).await?;
         let first = loop {
             let header = self.header(copied, &manifest, position).await?;
             let header =
@@ -332,7 +336,7 @@ impl Reader {
         let after = entries.partition_point(|entry| long(&entry[..8]) < time.0);
         let before = after.checked_sub(1).map_or(0, |at| long(&entries[at][8..]));
         let start = from.max(Offset(copied.segment.first_offset.0 + before));
-        let mut position = self.position_before(copied, start).await?;
+        let mut position = self.indexed_position_for_offset(copied, start).await?;
         while let Some(header) = self.header(copied, &manifest, position).await? {
             if header.max_timestamp >= time && header.last_offset() >= from {
                 let mut batch = vec![0; header.size];

@@ -48,7 +48,7 @@ pub enum Backend {
         endpoint: Option<String>,
     },
     /// Google Cloud Storage.
-    Google {
+    Gcs {
         /// The bucket.
         bucket: String,
         /// The credentials to authenticate with.
@@ -150,10 +150,10 @@ impl StoreSettings {
         if value("structure.provider.class").is_some() {
             return Err("structure.provider.class is not supported: this version has no Iceberg mode".into());
         }
-        let backend = backend(&value)?;
+        let backend = parse_backend(&value)?;
         let part_config = match &backend {
             Backend::Azure { .. } => "storage.azure.upload.block.size",
-            Backend::Google { .. } => "storage.gcs.resumable.upload.chunk.size",
+            Backend::Gcs { .. } => "storage.gcs.resumable.upload.chunk.size",
             Backend::FileSystem(_) | Backend::S3 { .. } => "storage.s3.multipart.upload.part.size",
         };
         let number = |name: &str, default: u64, least: u64| match value(name) {
@@ -177,7 +177,7 @@ impl StoreSettings {
             compression_enabled: parse_bool(&value, "compression.enabled")?,
             skip_if_compressed: parse_bool(&value, "compression.heuristic.enabled")?,
             part_bytes: number(part_config, DEFAULT_PART_BYTES, MIN_PART_BYTES)?,
-            encryption: encryption(&value)?,
+            encryption: parse_encryption(&value)?,
             cache_bytes,
             read_ahead_bytes: number("fetch.chunk.cache.prefetch.max.size", DEFAULT_READ_AHEAD_BYTES, 0)?,
         })
@@ -194,7 +194,7 @@ fn parse_bool(value: &Value<'_>, name: &str) -> Result<bool, ConfigError> {
     }
 }
 
-fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
+fn parse_backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
     let needed = |name: &str| value(name).ok_or_else(|| format!("{name} is required for remote storage"));
     let class = needed("storage.backend.class")?;
     match class.rsplit('.').next().unwrap_or_default() {
@@ -224,7 +224,7 @@ fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
                 _ => return Err("only one of storage.gcs.credentials.json, .path and .default can be set".into()),
             };
             let bucket = needed("storage.gcs.bucket.name")?;
-            Ok(Backend::Google { bucket, credentials, endpoint: value("storage.gcs.endpoint.url") })
+            Ok(Backend::Gcs { bucket, credentials, endpoint: value("storage.gcs.endpoint.url") })
         }
         _ => Err(format!(
             "storage.backend.class={class} is not supported; use S3Storage, AzureBlobStorage, GcsStorage or FileSystemStorage"
@@ -257,7 +257,7 @@ fn parse_azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
 
 /// Parses the key pairs. They can be configured without `encryption.enabled`, to read segments that were encrypted
 /// earlier.
-fn encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
+fn parse_encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
     let is_on = parse_bool(value, "encryption.enabled")?;
     let ids = value("encryption.key.pairs").unwrap_or_default();
     let ids: Vec<&str> = ids.split(',').map(str::trim).filter(|id| !id.is_empty()).collect();
@@ -317,7 +317,7 @@ mod tests {
         assert_eq!(key, Some(super::Secret("aHVzaA==".to_owned())));
         let google =
             read("storage.backend.class=GcsStorage storage.gcs.bucket.name=b storage.gcs.credentials.path=/k").unwrap();
-        assert!(matches!(google.backend, Backend::Google { credentials: super::GoogleCredentials::File(_), .. }));
+        assert!(matches!(google.backend, Backend::Gcs { credentials: super::GoogleCredentials::File(_), .. }));
         let dir = read("storage.backend.class=FileSystemStorage storage.root=/tiers").unwrap();
         assert_eq!(dir, StoreSettings::for_dir(Path::new("/tiers")));
     }

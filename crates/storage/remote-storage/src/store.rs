@@ -115,13 +115,13 @@ impl Store {
             self.keys.as_ref().map_or(Ok(None), Keys::generate_data_key).map_err(RemoteStorageError::Disk)?;
         let (encryption, cipher) = data_key.unzip();
         let log = (key(layout::LOG), u64::from(segment.bytes));
-        let chunks = self.put_file(&log.0, log.1, file, cipher.as_ref(), bytes_per_second).await?;
+        let chunk_index = self.put_file(&log.0, log.1, file, cipher.as_ref(), bytes_per_second).await?;
         let (object, ranges) = match &cipher {
             None => indexes.join(),
             Some(cipher) => indexes.map(|file| cipher.encrypt(file)).map_err(RemoteStorageError::Disk)?.join(),
         };
         self.put_object(&key(layout::INDEXES), object.into()).await?;
-        let manifest = Manifest { encryption, ..Manifest::new(tp, segment, chunks, ranges) };
+        let manifest = Manifest { encryption, ..Manifest::new(tp, segment, chunk_index, ranges) };
         self.put_object(&key(layout::MANIFEST), manifest.to_json().into()).await
     }
 
@@ -274,7 +274,7 @@ impl Store {
         // Delete the manifest first, so that the remaining objects are not mistaken for a complete segment.
         let keys = layout::SUFFIXES.iter().rev().map(|suffix| object_key(&self.settings.prefix, tp, segment, suffix));
         self.remove(keys).await?;
-        self.remove_staged(tp, segment)
+        self.remove_staging_files(tp, segment)
     }
 
     /// Deletes objects by key, in the given order. Missing objects are ignored.
@@ -296,7 +296,7 @@ impl Store {
 
     /// Removes the staging files that a killed node left in a directory backend. `object_store` renames a file only
     /// when it is complete, and does not list it before then.
-    fn remove_staged(&self, tp: &TopicIdPartition, segment: &RemoteSegment) -> Result<(), RemoteStorageError> {
+    fn remove_staging_files(&self, tp: &TopicIdPartition, segment: &RemoteSegment) -> Result<(), RemoteStorageError> {
         let Backend::FileSystem(root) = &self.settings.backend else { return Ok(()) };
         let stem = root.join(object_key(&self.settings.prefix, tp, segment, ""));
         let (Some(dir), Some(name)) = (stem.parent(), stem.file_name()) else { return Ok(()) };

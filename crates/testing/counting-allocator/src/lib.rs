@@ -1,8 +1,10 @@
 //! A counting allocator for tests that measure memory use. Each test binary declares it as its global allocator:
 //!
 //! ```
+//! use thalweg_counting_allocator::CountingAllocator;
+//!
 //! #[global_allocator]
-//! static ALLOCATOR: thalweg_counting_allocator::Counting = thalweg_counting_allocator::Counting;
+//! static ALLOCATOR: CountingAllocator = CountingAllocator;
 //! ```
 //!
 //! It enforces no limit. The allocator in `fuzz/src/heap.rs` does, and terminates the process when the limit is

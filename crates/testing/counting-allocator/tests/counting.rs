@@ -32,19 +32,19 @@ fn counts_allocations_per_thread_and_live_bytes() {
     assert_live_bytes_delta(live, 0);
     let calls = thalweg_counting_allocator::thread_allocations();
     let many = || (0..1_000).map(|_| black_box(vec![7_u8; BYTES / 1_000])).collect::<Vec<_>>();
-    let held = std::thread::spawn(many).join();
+    let buffers = std::thread::spawn(many).join();
     assert!(
         thalweg_counting_allocator::thread_allocations() - calls < 100,
         "another thread's allocations should not be counted"
     );
     assert_live_bytes_delta(live, BYTES);
-    drop(held);
+    drop(buffers);
 }
 
 /// Asserts the change in live bytes, with a tolerance for memory held by the test's own threads.
 #[track_caller]
 fn assert_live_bytes_delta(before: i64, bytes: usize) {
-    let held = thalweg_counting_allocator::live_bytes() - before;
+    let delta = thalweg_counting_allocator::live_bytes() - before;
     let bytes = i64::try_from(bytes).expect("the length should fit in an i64");
-    assert!((held - bytes).abs() < 1 << 20, "{held} bytes are allocated, expected {bytes}");
+    assert!((delta - bytes).abs() < 1 << 20, "{delta} bytes are allocated, expected {bytes}");
 }

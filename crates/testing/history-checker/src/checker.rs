@@ -37,9 +37,9 @@ pub enum AnomalyKind {
     /// A producer's records are not in the order in which it sent them.
     Reordered,
     /// An idempotent producer's record is missing although a later one is present.
-    Skipped,
+    SkippedRecord,
     /// An idempotent producer's first records in the partition are missing although a later one is present.
-    FirstSkipped,
+    SkippedFirstRecords,
     /// A record is not at its acknowledged offset.
     WrongOffset,
     /// An offset has no record.
@@ -87,17 +87,17 @@ pub struct CheckReport {
     /// Total number of anomalies omitted from the list.
     pub omitted_anomalies: usize,
     /// Number of records acknowledged with `acks=all`.
-    pub acked_all: u64,
+    pub acks_all_records: u64,
     /// Number of records acknowledged with `acks=1`.
-    pub acked_leader: u64,
+    pub acks_leader_records: u64,
     /// Number of acknowledged records that were lost although they had to survive.
-    pub lost: u64,
+    pub lost_records: u64,
     /// Number of duplicated records.
-    pub duplicated: u64,
+    pub duplicated_records: u64,
     /// Number of `acks=1` records lost in a power loss, which is allowed.
     pub allowed_losses: u64,
     /// Number of acknowledged offset commits.
-    pub commits: u64,
+    pub acked_commits: u64,
 }
 
 /// Maximum number of anomalies of one kind that are reported individually.
@@ -192,12 +192,12 @@ fn count(history: &[Event], report: &mut CheckReport) {
     for event in history {
         match event {
             Event::Produced { count, acks: Acks::All, outcome: ProduceOutcome::Acked { .. }, .. } => {
-                report.acked_all += count
+                report.acks_all_records += count
             }
             Event::Produced { count, acks: Acks::Leader, outcome: ProduceOutcome::Acked { .. }, .. } => {
-                report.acked_leader += count;
+                report.acks_leader_records += count;
             }
-            Event::Commit { acked: true, .. } => report.commits += 1,
+            Event::Commit { acked: true, .. } => report.acked_commits += 1,
             _ => {}
         }
     }

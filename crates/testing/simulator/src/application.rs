@@ -51,7 +51,7 @@ struct Process<T> {
     /// Requests a graceful shutdown.
     stop: watch::Sender<bool>,
     /// The process's connections work until this is dropped.
-    _alive: Arc<()>,
+    _liveness_guard: Arc<()>,
 }
 
 impl<T: 'static> Process<T> {
@@ -75,7 +75,7 @@ impl<T: 'static> Process<T> {
             };
             ended.replace(Some(main_fn(client, stops).await));
         });
-        Process { tasks, result, stop, _alive: alive }
+        Process { tasks, result, stop, _liveness_guard: alive }
     }
 
     /// Polls the process's tasks. Returns its result once, after it has finished.

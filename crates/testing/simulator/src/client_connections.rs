@@ -59,7 +59,7 @@ impl ClientConnections {
 
     /// Returns the next response for the client.
     pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
-        let frame = self.connections.get_mut(&self.next()?)?.receive()?;
+        let frame = self.connections.get_mut(&self.next()?)?.receive_response()?;
         self.in_flight_nodes.pop_front();
         Some(frame)
     }

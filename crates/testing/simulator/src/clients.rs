@@ -46,7 +46,7 @@ pub(crate) struct SimClientContext<'a> {
     /// Frames to send, each with whether it expects a response.
     pub(crate) outbox: &'a mut Vec<(Vec<u8>, bool)>,
     /// Set by the client to close its connection.
-    pub(crate) disconnect: bool,
+    pub(crate) should_disconnect: bool,
     /// Whether the run is ending, so that clients start no new operations.
     pub(crate) is_ending: bool,
     /// Whether a disk fault has occurred in this run, which may delay responses.
@@ -79,18 +79,18 @@ pub(crate) trait Client {
 struct InFlightRequests<T> {
     name: String,
     correlation: i32,
-    waiting: VecDeque<(i32, i16, Monotonic, T)>,
+    requests: VecDeque<(i32, i16, Monotonic, T)>,
 }
 
 impl<T> InFlightRequests<T> {
     fn new(name: String) -> Self {
-        Self { name, correlation: 0, waiting: VecDeque::new() }
+        Self { name, correlation: 0, requests: VecDeque::new() }
     }
 
     /// Sends a request. `context` is returned along with its response.
     fn send<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R, context: T) {
         self.enqueue(cx, version, request, true);
-        self.waiting.push_back((self.correlation, version, cx.now, context));
+        self.requests.push_back((self.correlation, version, cx.now, context));
     }
 
     /// Sends a request that has no response.
@@ -111,26 +111,26 @@ impl<T> InFlightRequests<T> {
     }
 
     fn next(&mut self) -> Option<(i16, T)> {
-        self.waiting.pop_front().map(|(_, version, _, context)| (version, context))
+        self.requests.pop_front().map(|(_, version, _, context)| (version, context))
     }
 
     fn len(&self) -> usize {
-        self.waiting.len()
+        self.requests.len()
     }
 
     /// Removes and returns the context of all in-flight requests.
     fn drain(&mut self) -> Vec<T> {
-        self.waiting.drain(..).map(|(.., context)| context).collect()
+        self.requests.drain(..).map(|(.., context)| context).collect()
     }
 
     /// Closes the connection if the oldest request has timed out. This is a violation unless a disk has failed.
     fn check_timeout(&self, cx: &mut SimClientContext<'_>) {
-        if let Some((correlation, _, since, _)) = self.waiting.front()
+        if let Some((correlation, _, since, _)) = self.requests.front()
             && cx.now > since.plus_millis(REQUEST_TIMEOUT_MS)
         {
-            cx.disconnect = true;
+            cx.should_disconnect = true;
             if !cx.had_disk_fault && !cx.model.is_corrupt {
-                cx.model.violation(format!("{} has waited a minute for response {correlation}", self.name));
+                cx.model.record_violation(format!("{} has waited a minute for response {correlation}", self.name));
             }
         }
     }
@@ -171,6 +171,6 @@ fn decode<'a, R: Request>(frame: &'a [u8], version: i16) -> Result<R::Response<'
 }
 
 /// Returns a random element, or `None` if `from` is empty.
-fn pick<'a, T>(rng: &mut SeededRng, from: &'a [T]) -> Option<&'a T> {
+fn pick_random<'a, T>(rng: &mut SeededRng, from: &'a [T]) -> Option<&'a T> {
     if from.is_empty() { None } else { from.get(rng.below(from.len() as u64) as usize) }
 }

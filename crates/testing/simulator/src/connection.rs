@@ -31,12 +31,12 @@ impl Wake for WakeFlag {
 /// An entry in the response queue, which is in request order.
 enum ResponseSlot {
     Waiting(Pending),
-    Sending(Sending),
+    Sending(SendingResponse),
     Close,
 }
 
 /// A response being sent. Its file ranges are read one at a time.
-struct Sending {
+struct SendingResponse {
     bytes: Vec<u8>,
     /// The number of bytes of `bytes` already copied to `out`.
     copied_bytes: usize,
@@ -45,9 +45,9 @@ struct Sending {
     prefetch: Option<PrefetchFuture>,
 }
 
-impl Sending {
-    fn new(outgoing: OutgoingResponse) -> Sending {
-        Sending {
+impl SendingResponse {
+    fn new(outgoing: OutgoingResponse) -> SendingResponse {
+        SendingResponse {
             bytes: outgoing.bytes,
             copied_bytes: 0,
             files: outgoing.files.into(),
@@ -143,12 +143,12 @@ impl SimConnection {
     }
 
     /// Delivers the next response to the client, without its size prefix.
-    pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn receive_response(&mut self) -> Option<Vec<u8>> {
         self.outbound.pop_front().map(|frame| frame[4..].to_vec())
     }
 
     /// Delivers the next request to the node.
-    pub(crate) fn deliver(&mut self, trace: &mut Trace) {
+    pub(crate) fn deliver_request(&mut self, trace: &mut Trace) {
         let Some(frame) = self.inbound.pop_front() else { return };
         trace.hash_bytes(&frame);
         let is_followed = !self.inbound.is_empty();
@@ -162,13 +162,13 @@ impl SimConnection {
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
         let slot = match reply {
-            Reply::Ready(outgoing) => ResponseSlot::Sending(Sending::new(outgoing)),
+            Reply::Ready(outgoing) => ResponseSlot::Sending(SendingResponse::new(outgoing)),
             Reply::Deferred(mut pending) => match self.connection.poll(pending.as_mut(), &mut cx) {
-                Poll::Ready(Some(outgoing)) => ResponseSlot::Sending(Sending::new(outgoing)),
+                Poll::Ready(Some(outgoing)) => ResponseSlot::Sending(SendingResponse::new(outgoing)),
                 Poll::Ready(None) => ResponseSlot::Close,
                 Poll::Pending => ResponseSlot::Waiting(pending),
             },
-            Reply::BlockingReply(mut undecided) => {
+            Reply::Blocking(mut undecided) => {
                 return match self.connection.poll(undecided.as_mut(), &mut cx) {
                     Poll::Ready(reply) => self.enqueue_reply(reply),
                     Poll::Pending => self.blocking_request = Some(undecided),
@@ -176,7 +176,7 @@ impl SimConnection {
             }
             Reply::NoResponse => return,
             Reply::RespondAndClose(outgoing, _) => {
-                self.response_queue.push_back(ResponseSlot::Sending(Sending::new(outgoing)));
+                self.response_queue.push_back(ResponseSlot::Sending(SendingResponse::new(outgoing)));
                 ResponseSlot::Close
             }
             Reply::Close(_) => ResponseSlot::Close,
@@ -191,14 +191,14 @@ impl SimConnection {
     pub(crate) fn advance_response(&mut self, trace: &mut Trace) {
         self.woken.0.store(false, Ordering::Relaxed);
         if let Some(undecided) = self.blocking_request.take() {
-            self.enqueue_reply(Reply::BlockingReply(undecided));
+            self.enqueue_reply(Reply::Blocking(undecided));
         }
         let mut cx = Context::from_waker(&self.waker);
         let Some(slot) = self.response_queue.front_mut() else { return };
         match slot {
             ResponseSlot::Waiting(pending) => match self.connection.poll(pending.as_mut(), &mut cx) {
                 Poll::Pending => {}
-                Poll::Ready(Some(outgoing)) => *slot = ResponseSlot::Sending(Sending::new(outgoing)),
+                Poll::Ready(Some(outgoing)) => *slot = ResponseSlot::Sending(SendingResponse::new(outgoing)),
                 Poll::Ready(None) => *slot = ResponseSlot::Close,
             },
             ResponseSlot::Sending(sending) => match poll_send(&self.connection, sending, &mut cx) {
@@ -233,7 +233,7 @@ enum SendProgress {
     Failed,
 }
 
-fn poll_send(connection: &SteppedConnection, sending: &mut Sending, cx: &mut Context<'_>) -> SendProgress {
+fn poll_send(connection: &SteppedConnection, sending: &mut SendingResponse, cx: &mut Context<'_>) -> SendProgress {
     if let Some(warming) = &mut sending.prefetch {
         if warming.as_mut().poll(cx).is_pending() {
             return SendProgress::More;

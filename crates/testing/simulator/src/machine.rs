@@ -19,7 +19,7 @@ use types::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// The size in bytes of one half of a write-ahead file in a cluster. Small, so that it occasionally fills up.
-const WAL_AREA_BYTES: u64 = 1 << 20;
+const WAL_HALF_BYTES: u64 = 1 << 20;
 /// The ports of the first machine. Each further machine's ports are [`PORT_STRIDE`] higher.
 pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
@@ -117,10 +117,10 @@ impl Machine {
         let mut properties = self.properties.clone();
         let dirs = properties.get("log.dirs").unwrap_or_default().to_owned();
         self.is_missing_log_dir = false;
-        if let Some((remaining, _)) =
+        if let Some((remaining_dirs, _)) =
             dirs.rsplit_once(',').filter(|_| may_leave_out && self.missing_dir_rng.below(4) == 0)
         {
-            properties.set("log.dirs", remaining);
+            properties.set("log.dirs", remaining_dirs);
             self.is_missing_log_dir = true;
         }
         let startup = NodeConfig::from_properties(&properties).map_err(|errors| errors.join("; "))?;
@@ -146,7 +146,7 @@ impl Machine {
             peer_connections: Some(self.peer_connections.clone()),
             tiered_storage,
             seed: self.seed_rng.next_u64(),
-            write_ahead_bytes: if self.is_standalone { partition_log::AREA_BYTES } else { WAL_AREA_BYTES },
+            wal_area_bytes: if self.is_standalone { partition_log::AREA_BYTES } else { WAL_HALF_BYTES },
             disabled_checks: self.control.map(Control::disabled_checks).unwrap_or_default(),
             release_memory: |_| {},
         };
@@ -201,7 +201,7 @@ impl Machine {
     }
 
     /// Simulates a power loss. `left` is the disk state that survives.
-    pub(crate) fn power_loss(&mut self, left: FaultyMemDisk) {
+    pub(crate) fn lose_power(&mut self, left: FaultyMemDisk) {
         self.kill();
         self.is_powered_off = true;
         self.disk = left;
@@ -242,7 +242,7 @@ fn erase_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
 /// every run.
 fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properties {
     let mut between = |low: u64, high: u64| (low + rng.below(high - low + 1)).to_string();
-    let durability = if options.control == Some(Control::WatermarkFromPageCache) { "pagecache" } else { "fsync" };
+    let durability = if options.control == Some(Control::HighWatermarkFromPageCache) { "pagecache" } else { "fsync" };
     let mut properties = Properties::default();
     for (name, value) in [
         ("controller.listener.names", "CONTROLLER".to_owned()),

@@ -13,9 +13,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 struct Args {
     first_seed: u64,
-    seeds: u64,
+    seed_count: u64,
     steps: Option<u64>,
-    controls: bool,
+    negative_controls: bool,
     no_shrink: bool,
     keep_going: bool,
     /// Inject disk errors in every run, regardless of the seed.
@@ -36,7 +36,7 @@ struct Args {
 impl Args {
     /// Returns the number of steps. The default matches the tests, so that a seed that failed there also fails here.
     fn steps(&self) -> u64 {
-        self.steps.unwrap_or(if self.is_cluster() { Options::CLUSTER_STEPS } else { Options::STEPS })
+        self.steps.unwrap_or(if self.is_cluster() { Options::DEFAULT_CLUSTER_STEPS } else { Options::DEFAULT_STEPS })
     }
 
     fn is_cluster(&self) -> bool {
@@ -45,12 +45,12 @@ impl Args {
 }
 
 fn parse() -> Result<Args, String> {
-    let (controls, no_shrink, keep_going, disk_errors) = (false, false, false, false);
+    let (negative_controls, no_shrink, keep_going, disk_errors) = (false, false, false, false);
     let mut args = Args {
         first_seed: 0,
-        seeds: 100,
+        seed_count: 100,
         steps: None,
-        controls,
+        negative_controls,
         no_shrink,
         keep_going,
         disk_errors,
@@ -68,9 +68,9 @@ fn parse() -> Result<Args, String> {
             value.parse::<u64>().map_err(|error| format!("{word} {value}: {error}"))
         };
         match word.as_str() {
-            "--seed" => (args.first_seed, args.seeds) = (number()?, 1),
+            "--seed" => (args.first_seed, args.seed_count) = (number()?, 1),
             "--first" => args.first_seed = number()?,
-            "--seeds" => args.seeds = number()?,
+            "--seeds" => args.seed_count = number()?,
             "--steps" => args.steps = Some(number()?),
             "--logs" => args.logs = Some(words.next().ok_or("--logs needs a partition")?),
             "--control" => args.control = Some(words.next().ok_or("--control needs a name")?),
@@ -78,7 +78,7 @@ fn parse() -> Result<Args, String> {
             "--roles" => args.split_roles = true,
             "--tiered-storage" => args.tiered_storage = true,
             "--streams" => args.streams = true,
-            "--controls" => args.controls = true,
+            "--controls" => args.negative_controls = true,
             "--no-shrink" => args.no_shrink = true,
             "--all" => args.keep_going = true,
             "--disk-errors" => args.disk_errors = true,
@@ -92,7 +92,7 @@ fn parse() -> Result<Args, String> {
             }
         }
     }
-    if args.split_roles && (args.nodes > 1 || args.tiered_storage || args.streams || args.controls) {
+    if args.split_roles && (args.nodes > 1 || args.tiered_storage || args.streams || args.negative_controls) {
         return Err(
             "--roles defines its own clusters; remove --nodes, --tiered-storage, --streams and --controls".to_owned()
         );
@@ -101,7 +101,8 @@ fn parse() -> Result<Args, String> {
 }
 
 fn main() -> ExitCode {
-    match parse().and_then(|args| if args.controls { controls(&args) } else { seeds(&args) }) {
+    match parse().and_then(|args| if args.negative_controls { run_negative_controls(&args) } else { run_seeds(&args) })
+    {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
             eprintln!("sim: {reason}");
@@ -111,11 +112,11 @@ fn main() -> ExitCode {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the elapsed time is only printed and does not affect the run")]
-fn seeds(args: &Args) -> Result<(), String> {
+fn run_seeds(args: &Args) -> Result<(), String> {
     let started = Instant::now();
     let (mut steps, mut breaches) = (0, 0);
     let mut seen = thalweg_simulator::EventCounts::default();
-    for seed in args.first_seed..args.first_seed + args.seeds {
+    for seed in args.first_seed..args.first_seed + args.seed_count {
         let mut options = match args.nodes {
             _ if args.split_roles => Options::with_split_roles(seed, args.steps()),
             nodes if args.tiered_storage => Options::tiered(seed, args.steps(), nodes as usize),
@@ -142,23 +143,23 @@ fn seeds(args: &Args) -> Result<(), String> {
             );
             return Err(format!("seed {seed}, step {}: {}", outcome.steps, outcome.violation.unwrap_or_default()));
         }
-        if args.seeds == 1 {
+        if args.seed_count == 1 {
             println!("{}hash {:016x}", outcome.trace, outcome.hash);
         }
     }
     let elapsed_secs = started.elapsed().as_secs_f64();
     let rate = steps as f64 / elapsed_secs.max(1e-9);
-    println!("{} seeds, {steps} steps, {elapsed_secs:.1} s, {rate:.0} steps/s", args.seeds);
+    println!("{} seeds, {steps} steps, {elapsed_secs:.1} s, {rate:.0} steps/s", args.seed_count);
     println!("{seen:?}");
     if args.is_cluster() {
         thalweg_simulator::ALL_SCENARIOS
             .iter()
             .for_each(|branch| println!("{:>9} times {branch:?}", seen.scenarios.count(*branch)));
     }
-    if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds failed", args.seeds)) }
+    if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds failed", args.seed_count)) }
 }
 
-fn controls(args: &Args) -> Result<(), String> {
+fn run_negative_controls(args: &Args) -> Result<(), String> {
     let controls: &[Control] = match args.nodes {
         _ if args.tiered_storage => &TIERED_STORAGE_CONTROLS,
         _ if args.streams => &STREAMS_CONTROLS,
@@ -171,11 +172,11 @@ fn controls(args: &Args) -> Result<(), String> {
         .copied()
         .filter(|control| args.control.as_ref().is_none_or(|name| format!("{control:?}") == *name))
     {
-        match find_detecting_seed(control, args.first_seed..args.first_seed + args.seeds, args.steps()) {
+        match find_detecting_seed(control, args.first_seed..args.first_seed + args.seed_count, args.steps()) {
             Some((seed, outcome)) => {
                 println!("{control:?}: seed {seed}, step {}: {}", outcome.steps, outcome.violation.unwrap_or_default());
             }
-            None => missed.push(format!("{control:?} was not caught within {} seeds", args.seeds)),
+            None => missed.push(format!("{control:?} was not caught within {} seeds", args.seed_count)),
         }
     }
     if missed.is_empty() { Ok(()) } else { Err(missed.join("; ")) }

@@ -81,7 +81,7 @@ impl LowDiskPeriods {
     }
 
     /// Returns a marker of the current moment for [`LowDiskPeriods::occurred_since`].
-    pub(crate) fn mark(&self) -> u64 {
+    pub(crate) fn marker(&self) -> u64 {
         self.ended
     }
 
@@ -99,13 +99,13 @@ pub struct EventCounts {
     /// Acknowledged records validated by the history checker. Only counted in a cluster.
     pub checked_records: u64,
     /// Retried batches.
-    pub retried: u64,
+    pub retried_batches: u64,
     /// Retries that were deduplicated and returned the batch's original offset.
-    pub duplicates: u64,
+    pub deduplicated_batches: u64,
     /// Records that consumers read.
     pub read: u64,
     /// Committed offsets.
-    pub commits: u64,
+    pub offset_commits: u64,
     /// Assignments received by group members.
     pub assignments: u64,
     /// Topic creations, topic deletions and config changes.
@@ -145,7 +145,7 @@ pub struct EventCounts {
     /// Runs that ended with a partition whose only leader candidate had a wiped disk.
     pub leaderless_runs: u64,
     /// Partitions in which a retry re-appended a deleted record on a replica that never had it.
-    pub reappended: u64,
+    pub reappended_partitions: u64,
     /// Wall clock jumps.
     pub clock_jumps: u64,
     /// Wall clock jumps that left the nodes' clocks out of sync.
@@ -195,10 +195,10 @@ impl EventCounts {
             }};
         }
         all! {
-            acked_batches retried duplicates read commits assignments metadata_changes deletions power_losses
+            acked_batches retried_batches deduplicated_batches read offset_commits assignments metadata_changes deletions power_losses
             recovery_power_losses kills clean_stops disk_faults offline transactions read_committed share_acquired accepted
             compactions network_partitions controllers voters_removed disk_wipes leaderless_runs clock_jumps leaders reassignments dir_moves remote_segments
-            store_faults counted instance_exits checked_records clock_skews false_exit_reports reappended late_responses
+            store_faults counted instance_exits checked_records clock_skews false_exit_reports reappended_partitions late_responses
         }
     }
 }
@@ -210,7 +210,7 @@ impl Model {
     }
 
     /// Records a violation; only the first is kept. Ignored after disk corruption, when a node may reject any request.
-    pub(crate) fn violation(&mut self, reason: String) {
+    pub(crate) fn record_violation(&mut self, reason: String) {
         if !self.is_corrupt {
             self.violation.get_or_insert(reason);
         }
@@ -242,7 +242,7 @@ impl Model {
     /// Like [`Model::violation`], for the result of a model operation.
     pub(crate) fn check(&mut self, found: Result<(), String>) {
         if let Err(reason) = found {
-            self.violation(reason);
+            self.record_violation(reason);
         }
     }
 
@@ -291,7 +291,7 @@ impl Model {
             && high_watermark <= log_end
             && recovery_point <= log_end;
         if !in_order {
-            self.violation(format!("log start <= LSO <= HW <= LEO does not hold: {view:?}"));
+            self.record_violation(format!("log start <= LSO <= HW <= LEO does not hold: {view:?}"));
         }
     }
 
@@ -307,14 +307,14 @@ impl Model {
                 log.full_truncation_offset = log.full_truncation_offset.max(view.log_start.0);
             }
             self.scenarios.observe_replica(at, key, view);
-            let confirmed = self.logs.get(&key).map_or(0, LogModel::acked_end);
+            let confirmed = self.logs.get(&key).map_or(0, LogModel::acked_end_offset);
             let found = self.replicas.check_partition(at, key, view, confirmed);
             self.check(found.map_err(|reason| format!("{}: {reason}", view.partition)));
             if view.is_local_leader && view.leader_epoch.0 == self.replicas.leader_epoch(key) {
                 self.check(self.groups.check_against_log_end(&view.partition.topic, key.1, view.log_end.0));
             }
         }
-        (self.counts.controllers, self.counts.leaders) = self.replicas.elections();
+        (self.counts.controllers, self.counts.leaders) = self.replicas.election_counts();
         self.counts.scenarios = self.scenarios.counts;
     }
 
@@ -358,7 +358,8 @@ impl Model {
     /// Checks that acknowledged records are on enough disks. Call after checking all nodes.
     pub(crate) fn check_acked_durability(&mut self) {
         let mut logs = self.logs.iter();
-        let found = logs.try_for_each(|(key, log)| self.candidates.check_acked_durability(*key, log.acked_end()));
+        let found =
+            logs.try_for_each(|(key, log)| self.candidates.check_acked_durability(*key, log.acked_end_offset()));
         self.check(found);
     }
 

@@ -21,7 +21,7 @@ pub enum Control {
     /// Directories are never synced.
     DirectorySyncSkipped,
     /// The high watermark follows the page cache instead of the disk.
-    WatermarkFromPageCache,
+    HighWatermarkFromPageCache,
     /// acks=all is acknowledged as soon as the batch is appended.
     AckBeforeCommit,
     /// Segment indexes are not rebuilt after a crash.
@@ -29,7 +29,7 @@ pub enum Control {
     /// A torn log tail is not truncated after a crash.
     TornTailAccepted,
     /// After a crash, producer state comes from the last snapshot only, without replaying the log.
-    ProducersNotRebuilt,
+    ProducerStateNotRebuilt,
     /// A failed fsync is retried and the second result is trusted.
     SyncRetried,
     /// Batches from idempotent producers carry no producer ID, so retries cannot be deduplicated.
@@ -68,11 +68,11 @@ pub enum Control {
 pub const SINGLE_NODE_CONTROLS: [Control; 14] = [
     Control::FileSyncSkipped,
     Control::DirectorySyncSkipped,
-    Control::WatermarkFromPageCache,
+    Control::HighWatermarkFromPageCache,
     Control::AckBeforeCommit,
     Control::IndexNotRebuilt,
     Control::TornTailAccepted,
-    Control::ProducersNotRebuilt,
+    Control::ProducerStateNotRebuilt,
     Control::SyncRetried,
     Control::NotDeduplicated,
     Control::BufferReused,
@@ -148,7 +148,7 @@ impl Control {
             logs: partition_log::DisabledSafetyChecks {
                 skip_index_rebuild: types::NegativeControl::new(self == Control::IndexNotRebuilt),
                 skip_torn_tail_truncation: types::NegativeControl::new(self == Control::TornTailAccepted),
-                skip_producer_replay: types::NegativeControl::new(self == Control::ProducersNotRebuilt),
+                skip_producer_replay: types::NegativeControl::new(self == Control::ProducerStateNotRebuilt),
                 skip_aborted_record_check: types::NegativeControl::new(self == Control::AbortedCompactedAsCommitted),
             },
             replicas: replication::DisabledSafetyChecks {

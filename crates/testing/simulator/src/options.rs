@@ -73,10 +73,10 @@ pub struct Options {
 
 impl Options {
     /// The default number of steps for a single-node run.
-    pub const STEPS: u64 = 2_500;
+    pub const DEFAULT_STEPS: u64 = 2_500;
     /// The default number of steps for a cluster run. Inter-node messages take most steps, so a shorter run ends before
     /// the clients have read a committed transaction.
-    pub const CLUSTER_STEPS: u64 = 20_000;
+    pub const DEFAULT_CLUSTER_STEPS: u64 = 20_000;
 
     /// Returns the options for a single-node run.
     #[must_use]
@@ -152,7 +152,7 @@ impl Options {
 
     /// Returns whether producers may use a Produce version with topic names. True for single-node runs and a quarter of
     /// the clusters.
-    pub(crate) fn has_old_producers(&self) -> bool {
+    pub(crate) fn allows_old_produce_versions(&self) -> bool {
         self.nodes == 1 || self.seed.is_multiple_of(4)
     }
 

@@ -23,11 +23,11 @@ impl Trace {
     }
 
     /// Starts a new step.
-    pub(crate) fn step(&mut self) {
+    pub(crate) fn start_step(&mut self) {
         self.step += 1;
     }
 
-    pub(crate) fn steps(&self) -> u64 {
+    pub(crate) fn step_count(&self) -> u64 {
         self.step
     }
 

@@ -87,10 +87,10 @@ struct World {
     /// The machine that each metadata-changing client contacted last.
     last_contacted: BTreeMap<usize, usize>,
     /// Connections that their clients have abandoned, with their nodes.
-    abandoned: Vec<(usize, SimConnection)>,
+    abandoned_connections: Vec<(usize, SimConnection)>,
     /// Whether frames sent by clients are currently discarded.
     drops_client_frames: bool,
-    is_ending: bool,
+    is_final_phase: bool,
     /// Whether the run cannot continue: corruption prevents the node from starting, or a partition depends on a wiped
     /// disk.
     cannot_continue: bool,
@@ -129,10 +129,11 @@ pub fn run(options: &Options) -> RunOutcome {
             message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned())).unwrap_or_default();
         world.model.force_violation(format!("the node violated an internal invariant: {message}"));
     }
-    world.model.counts.reappended = world.model.logs.values().filter(|log| log.has_reappended).count() as u64;
+    world.model.counts.reappended_partitions =
+        world.model.logs.values().filter(|log| log.has_reappended).count() as u64;
     let outcome = RunOutcome {
         seed: options.seed,
-        steps: world.trace.steps(),
+        steps: world.trace.step_count(),
         hash: world.trace.hash(),
         violation: world.model.first_violation().map(str::to_owned),
         trace: world.trace.format_recent(),
@@ -212,9 +213,9 @@ impl World {
             network: subsystem_rng(options.seed, RngSubsystem::Network),
             known_leaders: BTreeMap::new(),
             last_contacted: BTreeMap::new(),
-            abandoned: Vec::new(),
+            abandoned_connections: Vec::new(),
             drops_client_frames: false,
-            is_ending: false,
+            is_final_phase: false,
             cannot_continue: false,
             options: options.clone(),
         })
@@ -223,7 +224,7 @@ impl World {
     async fn run(&mut self) {
         (0..self.machines.len()).for_each(|at| self.start(at));
         self.create_static_topics().await;
-        while self.trace.steps() < self.options.steps && !self.is_finished() {
+        while self.trace.step_count() < self.options.steps && !self.is_finished() {
             self.step().await;
         }
         if !self.is_finished() {
@@ -260,11 +261,11 @@ impl World {
 
     /// Executes one action or fault, then checks the invariants.
     async fn step(&mut self) {
-        self.trace.step();
+        self.trace.start_step();
         let is_slow = self.is_cluster() || self.options.streams;
         let steps_per_fault =
             if is_slow { CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4] } else { STEPS_PER_FAULT };
-        if !self.is_ending && self.scheduler_rng.below(steps_per_fault) == 0 {
+        if !self.is_final_phase && self.scheduler_rng.below(steps_per_fault) == 0 {
             self.inject_random_fault().await;
         } else if let Some(action) = self.choose_action() {
             self.execute(action).await;
@@ -296,7 +297,7 @@ impl World {
         for at in 0..self.machines.len() {
             if let Some(left) = self.machines[at].disk.take_crashed_disk() {
                 self.trace.record("power loss during step", [at as i64, 0, 0, 0]);
-                self.power_loss(at, left);
+                self.inject_power_loss(at, left);
             }
         }
         let is_due = self.observations.renew(&self.machines);
@@ -312,7 +313,7 @@ impl World {
         let Some((node, observation)) = machine.node.as_ref().zip(self.observations.for_machine(at)) else { return };
         let NodeObservation { views, quorum, snapshot_end, .. } = observation;
         if let Some(named) = &self.options.logs {
-            self.replica_changes.record_changes(named, self.trace.steps(), at, views);
+            self.replica_changes.record_changes(named, self.trace.step_count(), at, views);
         }
         match self.machines.len() {
             1 => self.model.check_node_state(views),
@@ -333,7 +334,8 @@ impl World {
         }
         let failed = node.failed();
         if (is_offline || failed.is_some()) && machine.disk.faults_triggered() == 0 && !self.model.is_corrupt {
-            self.model.violation(format!("a log dir is offline although no disk fault was injected: {failed:?}"));
+            self.model
+                .record_violation(format!("a log dir is offline although no disk fault was injected: {failed:?}"));
         }
     }
 }

@@ -6,13 +6,13 @@ use thalweg_simulator::{
     STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS, find_detecting_seed, run,
 };
 
-const STEPS: u64 = Options::STEPS;
+const STEPS: u64 = Options::DEFAULT_STEPS;
 /// Scenarios that occur only once in tens of cluster runs.
 const RARE_SCENARIOS: [RiskyScenario; 2] =
     [RiskyScenario::FollowerFullyTruncated, RiskyScenario::ActiveControllerRemoved];
 /// The number of cluster runs, which need more steps each.
 const CLUSTER_SEEDS: u64 = 24;
-const CLUSTER_STEPS: u64 = Options::CLUSTER_STEPS;
+const CLUSTER_STEPS: u64 = Options::DEFAULT_CLUSTER_STEPS;
 /// The number of seeds within which a negative control must be detected. Most need one seed; one needs ten.
 const CONTROL_SEEDS: u64 = 60;
 
@@ -47,9 +47,9 @@ fn the_same_seed_gives_the_same_trace() {
 fn invariants_hold_for_first_hundred_seeds() {
     let seen = check(0..100);
     // Check coverage: a simulation in which nothing happens finds no bugs.
-    assert!(seen.acked_batches > 5_000 && seen.duplicates > 1_000 && seen.read > 20_000, "{seen:?}");
+    assert!(seen.acked_batches > 5_000 && seen.deduplicated_batches > 1_000 && seen.read > 20_000, "{seen:?}");
     assert!(
-        seen.commits > 500 && seen.assignments > 100 && seen.metadata_changes > 150 && seen.deletions > 50,
+        seen.offset_commits > 500 && seen.assignments > 100 && seen.metadata_changes > 150 && seen.deletions > 50,
         "{seen:?}"
     );
     assert!(seen.power_losses > 300 && seen.recovery_power_losses > 100 && seen.kills > 100, "{seen:?}");
@@ -73,10 +73,10 @@ fn invariants_hold_with_three_nodes() {
         }
         seen.add(&outcome.counts);
     }
-    assert!(seen.acked_batches > 800 && seen.duplicates > 30 && seen.read > 3_000, "{seen:?}");
+    assert!(seen.acked_batches > 800 && seen.deduplicated_batches > 30 && seen.read > 3_000, "{seen:?}");
     assert!(seen.controllers > 100 && seen.leaders > 500 && seen.network_partitions > 50, "{seen:?}");
     assert!(seen.power_losses > 150 && seen.kills > 30 && seen.clean_stops > 20, "{seen:?}");
-    assert!(seen.transactions > 5 && seen.commits > 60 && seen.compactions > 15, "{seen:?}");
+    assert!(seen.transactions > 5 && seen.offset_commits > 60 && seen.compactions > 15, "{seen:?}");
     assert!(seen.read_committed > 0 && seen.checked_records > 1_000, "{seen:?}");
     assert!(seen.false_exit_reports > 5 && seen.clock_skews > 0, "{seen:?}");
     assert!(seen.reassignments > 20 && seen.metadata_changes > 25 && seen.deletions > 5, "{seen:?}");

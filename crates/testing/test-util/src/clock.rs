@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stopped_clock_advances_by_requested_duration() {
+    async fn paused_clock_advances_by_requested_duration() {
         let _clock = pause_clock();
         let started = Instant::now();
         advance(Duration::from_secs(5)).await;

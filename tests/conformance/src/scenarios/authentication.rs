@@ -46,7 +46,7 @@ pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), 
     let clients = clients(context)?;
     let setup = SecureNodeSetup::new(context)?;
     let dir = setup.dir.display().to_string();
-    let plan = context.plan()?.use_config_file();
+    let plan = context.plan()?.with_config_file();
     let (port, [controller, first, second, third]) = (plan.port, [(); 4].map(|()| context.port()));
     let [mtls_address, sasl_address, tls_address] = [first, second, third].map(|port| format!("localhost:{port}"));
     let setup = SecureNodeSetup { mtls_address, sasl_address, tls_address, ..setup };
@@ -55,18 +55,18 @@ pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), 
         format!("PLAINTEXT://{host}:{port},{secured}")
     };
     let plan = plan
-        .with("listeners", &format!("{},CONTROLLER://127.0.0.1:{controller}", listeners("127.0.0.1")))
-        .with("advertised.listeners", &listeners("localhost"))
-        .with("controller.quorum.bootstrap.servers", &format!("127.0.0.1:{controller}"))
-        .with(
+        .with_config("listeners", &format!("{},CONTROLLER://127.0.0.1:{controller}", listeners("127.0.0.1")))
+        .with_config("advertised.listeners", &listeners("localhost"))
+        .with_config("controller.quorum.bootstrap.servers", &format!("127.0.0.1:{controller}"))
+        .with_config(
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CERTIFICATES:SSL,PASSWORDS:SASL_SSL,EVERYBODY:SSL",
         );
-    let plan = with_users(plan, &dir);
+    let plan = with_auth_configs(plan, &dir);
     // Below 10 s, kafkajs reauthenticates before each request. Kafka 4.4.0 rejects that, so kafkajs cannot use it with
     // such a setting.
     let reauth_ms = if plan.kind == BrokerKind::Thalweg { "9000" } else { "0" };
-    let plan = plan.with("listener.name.passwords.connections.max.reauth.ms", reauth_ms);
+    let plan = plan.with_config("listener.name.passwords.connections.max.reauth.ms", reauth_ms);
     let credential = |hash: &str| format!("SCRAM-SHA-{hash}=[name=alice,password={PASSWORD}]");
     plan.format(context, &["--add-scram", &credential("256"), "--add-scram", &credential("512")])?;
     let node = plan.start(context)?;
@@ -92,30 +92,30 @@ pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), 
 }
 
 /// Configures the node's certificate, and lets alice authenticate with a password or an identity provider's token.
-fn with_users(plan: Plan, dir: &str) -> Plan {
+fn with_auth_configs(plan: Plan, dir: &str) -> Plan {
     let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
     let oauth = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;";
     let listener_key = |mechanism: &str, config: &str| format!("listener.name.passwords.{mechanism}.{config}");
-    plan.with("ssl.keystore.type", "PEM")
-        .with("ssl.keystore.location", &format!("{dir}/node-1.pem"))
-        .with("ssl.truststore.type", "PEM")
-        .with("ssl.truststore.location", &format!("{dir}/ca.pem"))
-        .with("listener.name.certificates.ssl.client.auth", "required")
-        .with("ssl.principal.mapping.rules", "RULE:^CN=([^,]+)$/$1/")
-        .with("listener.name.passwords.sasl.enabled.mechanisms", &AUTH_METHODS[2..].join(","))
-        .with(&listener_key("plain", "sasl.jaas.config"), &format!("{plain} user_alice=\"{PASSWORD}\";"))
-        .with(&listener_key("scram-sha-256", "sasl.jaas.config"), scram)
-        .with(&listener_key("scram-sha-512", "sasl.jaas.config"), scram)
-        .with(&listener_key("oauthbearer", "sasl.jaas.config"), oauth)
-        .with(&listener_key("oauthbearer", "sasl.server.callback.handler.class"), OAUTH_VALIDATOR_CLASS)
-        .with("sasl.oauthbearer.jwks.endpoint.url", &format!("file://{dir}/keys.json"))
-        .with("sasl.oauthbearer.expected.audience", "kafka")
-        .with("sasl.oauthbearer.expected.issuer", "https://id.example")
-        .with("delegation.token.secret.key", TOKEN_KEY)
-        .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        .with("super.users", "User:alice;User:ANONYMOUS")
-        .with("group.initial.rebalance.delay.ms", "0")
+    plan.with_config("ssl.keystore.type", "PEM")
+        .with_config("ssl.keystore.location", &format!("{dir}/node-1.pem"))
+        .with_config("ssl.truststore.type", "PEM")
+        .with_config("ssl.truststore.location", &format!("{dir}/ca.pem"))
+        .with_config("listener.name.certificates.ssl.client.auth", "required")
+        .with_config("ssl.principal.mapping.rules", "RULE:^CN=([^,]+)$/$1/")
+        .with_config("listener.name.passwords.sasl.enabled.mechanisms", &AUTH_METHODS[2..].join(","))
+        .with_config(&listener_key("plain", "sasl.jaas.config"), &format!("{plain} user_alice=\"{PASSWORD}\";"))
+        .with_config(&listener_key("scram-sha-256", "sasl.jaas.config"), scram)
+        .with_config(&listener_key("scram-sha-512", "sasl.jaas.config"), scram)
+        .with_config(&listener_key("oauthbearer", "sasl.jaas.config"), oauth)
+        .with_config(&listener_key("oauthbearer", "sasl.server.callback.handler.class"), OAUTH_VALIDATOR_CLASS)
+        .with_config("sasl.oauthbearer.jwks.endpoint.url", &format!("file://{dir}/keys.json"))
+        .with_config("sasl.oauthbearer.expected.audience", "kafka")
+        .with_config("sasl.oauthbearer.expected.issuer", "https://id.example")
+        .with_config("delegation.token.secret.key", TOKEN_KEY)
+        .with_config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .with_config("super.users", "User:alice;User:ANONYMOUS")
+        .with_config("group.initial.rebalance.delay.ms", "0")
 }
 
 /// S45: secrets appear in no log line at any level, in no core dump, and in no world-readable file.
@@ -260,12 +260,9 @@ fn check_kcat(context: &ScenarioContext<'_>, setup: &SecureNodeSetup) -> Result<
         }
         run_unchecked(&mut command, CLIENT_DEADLINE)
     };
-    let client_creds = file("alice.pem");
-    let certificate = [
-        ("security.protocol", "ssl"),
-        ("ssl.certificate.location", &*client_creds),
-        ("ssl.key.location", &*client_creds),
-    ];
+    let client_pem = file("alice.pem");
+    let certificate =
+        [("security.protocol", "ssl"), ("ssl.certificate.location", &*client_pem), ("ssl.key.location", &*client_pem)];
     let password = |secret: &'static str| {
         let login = [("sasl.mechanism", "PLAIN"), ("sasl.username", "alice"), ("sasl.password", secret)];
         [&[("security.protocol", "sasl_ssl")][..], &login].concat()
@@ -321,9 +318,10 @@ fn check_java_tools(context: &ScenarioContext<'_>, setup: &SecureNodeSetup) -> R
     let of_scram = text("SCRAM-SHA-512", "scram.ScramLoginModule", PASSWORD);
     std::fs::write(&scram, of_scram).context(scram.display())?;
     let plain = plain.display().to_string();
-    let (client_creds, scram) = (setup.dir.join("alice.properties").display().to_string(), scram.display().to_string());
+    let (client_config, scram) =
+        (setup.dir.join("alice.properties").display().to_string(), scram.display().to_string());
     for (address, config) in
-        [(&setup.mtls_address, &client_creds), (&setup.sasl_address, &plain), (&setup.sasl_address, &scram)]
+        [(&setup.mtls_address, &client_config), (&setup.sasl_address, &plain), (&setup.sasl_address, &scram)]
     {
         let args = ["--bootstrap-server", address, "--command-config", config, "--describe", "--topic", "logins"];
         let output = context.java(|java| java.run_tool("org.apache.kafka.tools.TopicCommand", &args))?;

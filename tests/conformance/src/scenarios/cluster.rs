@@ -1,6 +1,6 @@
 //! Scenarios with a three-node cluster and unmodified clients.
 
-use super::commands::{Cli, binary};
+use super::commands::{Cli, thalweg_binary};
 use super::metrics::{get, sum_samples};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
@@ -17,12 +17,13 @@ const LAG_PER_PARTITION: usize = 100;
 
 /// A consumer with `client.rack` fetches from the replica in its rack, even if that is a follower (KIP-392).
 pub(super) fn fetches_from_same_rack_replica(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let (exe, kcat) = (binary(context)?, external_tools::kcat()?);
+    let (exe, kcat) = (thalweg_binary(context)?, external_tools::kcat()?);
     let watched: Vec<String> = (0..NODES).map(|_| format!("127.0.0.1:{}", context.port())).collect();
     let plan = |(number, metrics): (usize, &String)| {
-        let plan = context.plan_for(BrokerKind::Thalweg)?.with("broker.rack", &format!("rack{number}"));
-        let plan = plan.with("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector");
-        Ok(plan.with("thalweg.metrics.listen", metrics))
+        let plan = context.plan_for(BrokerKind::Thalweg)?.with_config("broker.rack", &format!("rack{number}"));
+        let plan =
+            plan.with_config("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector");
+        Ok(plan.with_config("thalweg.metrics.listen", metrics))
     };
     let plans: Result<Vec<Plan>, TestError> = watched.iter().enumerate().map(plan).collect();
     let (plans, running) = Plan::start_cluster(plans?, context)?;

@@ -1,6 +1,6 @@
 //! Tests `thalweg cluster` on three nodes with data: replica moves, a stopped node, and how the commands report them.
 
-use super::commands::{Cli, binary, ensure_contains};
+use super::commands::{Cli, ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, Plan};
@@ -20,7 +20,7 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
     let plans = format_nodes(context)?;
     let [first, second, third] = [plans[0].launch(context)?, plans[1].launch(context)?, plans[2].launch(context)?];
     let ready = |(plan, running): (&Plan, &ChildProcess)| {
-        Ok(Cli { binary: binary(context)?, address: plan.await_ready(running)? })
+        Ok(Cli { binary: thalweg_binary(context)?, address: plan.await_ready(running)? })
     };
     let all: Vec<Cli> = plans.iter().zip([&first, &second, &third]).map(ready).collect::<Result<_, TestError>>()?;
     let cli = &all[0];
@@ -31,10 +31,10 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
     cli.stdout(&["cluster", "move", "pair", "--to", "2,3", "--execute"])?;
     await_replicas(&all, "pair", |replicas| replicas == [[2, 3]])?;
 
-    stop(third)?;
+    stop_node(third)?;
     check_offline_node_reported(cli).context("without node 3")?;
     check_cancel_reassignment(&all[..2]).context("reassigning to node 3")?;
-    stop(second)?;
+    stop_node(second)?;
     let third = plans[2].launch(context)?;
     plans[2].await_ready(&third)?;
     check_unclean_election(cli, &pair).context("without node 2")?;
@@ -47,15 +47,15 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
 }
 
 fn format_nodes(context: &ScenarioContext<'_>) -> Result<Vec<Plan>, TestError> {
-    let plan = |id: i32| Ok(context.plan_for(BrokerKind::Thalweg)?.with("broker.rack", &format!("rack{id}")));
+    let plan = |id: i32| Ok(context.plan_for(BrokerKind::Thalweg)?.with_config("broker.rack", &format!("rack{id}")));
     let plans = Plan::static_cluster((1..=3).map(plan).collect::<Result<_, TestError>>()?);
-    let set = |plan: Plan| SETTINGS.iter().fold(plan, |plan, (key, value)| plan.with(key, value));
+    let set = |plan: Plan| SETTINGS.iter().fold(plan, |plan, (key, value)| plan.with_config(key, value));
     let plans: Vec<Plan> = plans.into_iter().map(set).collect();
     plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
     Ok(plans)
 }
 
-fn stop(node: ChildProcess) -> Result<(), TestError> {
+fn stop_node(node: ChildProcess) -> Result<(), TestError> {
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("a node exited with {status} after SIGTERM"))
 }

@@ -22,7 +22,7 @@ const DEFAULT_FEATURE_LEVELS: [(&str, &str); 7] = [
 
 pub(super) fn kafka_tools_manage_cluster(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plans: Result<Vec<Plan>, TestError> = (0..3)
-        .map(|_| Ok(context.plan_for(BrokerKind::Thalweg)?.with("auto.leader.rebalance.enable", "false")))
+        .map(|_| Ok(context.plan_for(BrokerKind::Thalweg)?.with_config("auto.leader.rebalance.enable", "false")))
         .collect();
     let plans = Plan::dynamic_cluster(plans?);
     for (at, plan) in plans.iter().enumerate() {

@@ -37,7 +37,7 @@ fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<
     expected.push('\n');
     let file = context.path("lines.txt");
     std::fs::write(&file, &expected).context(file.display())?;
-    let clients = clients::all(context)?;
+    let clients = clients::available_clients(context)?;
     for (name, client) in &clients {
         // kcat's topic is auto-created; `kafka-topics` creates the others.
         let topic = format!("{codec}-{name}");

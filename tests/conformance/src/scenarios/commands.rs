@@ -20,7 +20,7 @@ const DEMO_DEADLINE: Duration = Duration::from_secs(300);
 const SCREEN_LINES: usize = 18;
 
 /// Returns the `thalweg` binary. Skips if it is not built and the scenarios are being validated against Kafka.
-pub(super) fn binary(context: &ScenarioContext<'_>) -> Result<PathBuf, TestError> {
+pub(super) fn thalweg_binary(context: &ScenarioContext<'_>) -> Result<PathBuf, TestError> {
     match external_tools::thalweg() {
         Err(_) if context.harness.target == BrokerKind::Kafka => {
             Err(TestError::Skipped("`thalweg` is not built".to_owned()))
@@ -47,7 +47,7 @@ pub(super) struct Cli {
 impl Cli {
     /// Returns the CLI for a running broker.
     pub(super) fn for_node(context: &ScenarioContext<'_>, node: &Node) -> Result<Cli, TestError> {
-        Ok(Cli { binary: binary(context)?, address: node.address.clone() })
+        Ok(Cli { binary: thalweg_binary(context)?, address: node.address.clone() })
     }
 
     pub(super) fn command(&self, words: &[&str]) -> Command {
@@ -87,8 +87,8 @@ pub(super) fn ensure_contains(text: &str, parts: &[&str]) -> Result<(), TestErro
 }
 
 fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<(), TestError> {
-    let exe = binary(context)?;
-    let node = context.plan_for(kind)?.with("group.initial.rebalance.delay.ms", "100").start(context)?;
+    let exe = thalweg_binary(context)?;
+    let node = context.plan_for(kind)?.with_config("group.initial.rebalance.delay.ms", "100").start(context)?;
     let cli = Cli { binary: exe, address: node.address.clone() };
     record_commands::check_read_only_commands(&cli)?;
     cli.stdout(&["topic", "create", "rides", "--partitions", "3"])?;
@@ -114,7 +114,7 @@ fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<
     cli.stdout(&["config", "set", "--topic", "rides", "retention.ms=123456"])?;
     ensure_contains(&cli.stdout(&["config", "get", "--topic", "rides"])?, &["retention.ms", "123456"])?;
     ensure_contains(&cli.stdout(&["cluster", "describe"])?, &[&node.address])?;
-    ensure_contains(&cli.stdout(&["cluster", "health"])?, &["healthy", "1 brokers"])?;
+    ensure_contains(&cli.stdout(&["cluster", "health"])?, &["healthy", "1 broker,"])?;
     ensure_contains(&cli.stdout(&["cluster", "balance"])?, &["no reassignments are needed"])?;
     ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["no reassignments in progress"])?;
     ensure_contains(&cli.stdout(&["cluster", "elect", "--topic", "rides"])?, &["has the leader"])?;
@@ -132,7 +132,7 @@ fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<
 
 /// `thalweg demo --once` exits on its own after verifying every record.
 pub(super) fn demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let mut command = Command::new(exe);
     command.args(["demo", "--nodes", "1", "--once"]).current_dir(&context.dir);
     let output = run(&mut command, DEMO_DEADLINE)?.stdout_text();
@@ -143,7 +143,7 @@ pub(super) fn demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
 
 /// `thalweg demo` kills a node under load and loses no records. Its output fits on one screen.
 pub(super) fn multi_node_demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let mut command = Command::new(exe);
     command.args(["demo", "--once"]).current_dir(&context.dir).env("TMPDIR", &context.dir);
     let output = run(&mut command, DEMO_DEADLINE)?.stdout_text();
@@ -161,7 +161,7 @@ pub(super) fn multi_node_demo(context: &ScenarioContext<'_>) -> Result<(), TestE
 
 /// `thalweg demo --surge --once` and its SQL variant compute prices on their own node and verify them.
 pub(super) fn surge_pricing_demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     for (form, word) in [("--surge", "free drivers"), ("--sql", "FROM LATEST(demand) d LEFT JOIN supply s")] {
         let mut command = Command::new(&exe);
         command.args(["demo", form, "--once"]).current_dir(&context.dir).env("TMPDIR", &context.dir);
@@ -174,7 +174,7 @@ pub(super) fn surge_pricing_demo(context: &ScenarioContext<'_>) -> Result<(), Te
 
 /// Ctrl-C during a demo exits with a short message and leaves no files behind.
 pub(super) fn demo_exits_on_ctrl_c(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let dir = context.path("tmp");
     std::fs::create_dir(&dir).context(dir.display())?;
     let mut command = Command::new(exe);
@@ -196,7 +196,7 @@ pub(super) fn demo_exits_on_ctrl_c(context: &ScenarioContext<'_>) -> Result<(), 
 
 /// `consume --follow | head -1` exits even though no second record ever arrives.
 pub(super) fn consume_follow_exits_on_closed_pipe(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let node = context.plan()?.start(context)?;
     let cli = Cli { binary: exe, address: node.address.clone() };
     let line = context.path("line.txt");
@@ -226,7 +226,7 @@ pub(super) fn consume_follow_exits_on_closed_pipe(context: &ScenarioContext<'_>)
 
 /// Every termination signal causes a clean shutdown that needs no recovery. SIGHUP comes from a closed terminal.
 pub(super) fn signals_cause_clean_shutdown(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     for (number, signal) in [Signal::TERM, Signal::INT, Signal::HUP].into_iter().enumerate() {
         let data = context.path(&format!("data-{number}"));
         let mut command = Command::new(&exe);

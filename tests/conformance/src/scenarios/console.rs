@@ -1,7 +1,7 @@
 //! Tests the console's pages in Chromium against a real node. `THALWEG_CONSOLE_SCREENSHOTS` sets a directory for the
 //! guide's screenshots.
 
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -23,7 +23,7 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
         return Err(TestError::Skipped("Apache Kafka has no console".to_owned()));
     }
     external_tools::debian_binary("chromium", "--version")?;
-    let (exe, script) = (binary(context)?, external_tools::browser_script("console.mjs")?);
+    let (exe, script) = (thalweg_binary(context)?, external_tools::browser_script("console.mjs")?);
     let (console, standalone) = (super::metrics::reserve_address(context)?, super::metrics::reserve_address(context)?);
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--console", &console]);

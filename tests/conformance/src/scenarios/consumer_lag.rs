@@ -1,7 +1,7 @@
 //! Cases in which most monitoring tools report the wrong consumer lag. The CLI, the metrics and the console must all
 //! report the number of records that the group can actually read.
 
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -100,7 +100,7 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
         return Err(TestError::Skipped("Apache Kafka computes lag by subtracting offsets".to_owned()));
     }
     external_tools::debian_binary("chromium", "--version")?;
-    let (exe, script) = (binary(context)?, external_tools::browser_script("lags.mjs")?);
+    let (exe, script) = (thalweg_binary(context)?, external_tools::browser_script("lags.mjs")?);
     let [console, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", context.port()));
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--console", &console]);

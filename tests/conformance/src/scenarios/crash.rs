@@ -25,7 +25,7 @@ fn create(context: &ScenarioContext<'_>, address: &str, topic: &str) -> Result<(
 /// An idempotent producer keeps running through every kill. Afterward, its acknowledged records are checked against the
 /// log.
 pub(super) fn kill_9_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.with("log.segment.bytes", "1048576");
+    let plan = context.plan()?.with_config("log.segment.bytes", "1048576");
     let mut node = plan.start(context)?;
     create(context, &node.address, "load")?;
     context.java(|java| java.peer(&["load-start", &node.address, "load", PARTITIONS]))?;

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The number of takeovers: there and back, twice.
-const MIGRATIONS: u32 = 4;
+const MIGRATION_COUNT: u32 = 4;
 /// The load in records per second. All records are read back at the end.
 const RECORDS_PER_SECOND: &str = "3000";
 /// The partition count of the topic under load, enough to use both log directories.
@@ -52,7 +52,7 @@ const STATE_QUERIES: &[&str] = &[
 pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = FAST_COMPACTION_CONFIGS
         .iter()
-        .fold(context.plan()?.with_two_log_dirs(), |plan, (key, value)| plan.with(key, value));
+        .fold(context.plan()?.with_two_log_dirs(), |plan, (key, value)| plan.with_config(key, value));
     plan.format(context, &[])?;
     let mut node = plan.start(context)?;
     let mut java = client(context, &node)?;
@@ -61,7 +61,7 @@ pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     // out of order, and the Java producer then resends it under a new epoch. So allow only one request in flight.
     context.java(|java| java.peer(&["load-start", &node.address, "load", LOAD_PARTITIONS, RECORDS_PER_SECOND, "1"]))?;
     let mut seen = PreMigrationState { query_results: query_state(&mut java)?, log_dirs: BTreeMap::new() };
-    for round in 0..MIGRATIONS {
+    for round in 0..MIGRATION_COUNT {
         // Vary the number of acknowledgements, so that the kills occur at different points.
         context.java(|java| java.peer(&["load-await", &(300 + 373 * round).to_string(), "240"]))?;
         node.kill()?;

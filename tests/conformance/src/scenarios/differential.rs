@@ -61,9 +61,9 @@ fn test() -> Command {
 fn start_fresh_broker(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Node, TestError> {
     let plan = context
         .plan_for(kind)?
-        .use_config_file()
+        .with_config_file()
         .with_default_retention()
-        .with("group.initial.rebalance.delay.ms", "0");
+        .with_config("group.initial.rebalance.delay.ms", "0");
     // The checked-in Kafka responses came from a cluster without ELR.
     plan.format(context, &["--feature", "eligible.leader.replicas.version=0"])?;
     plan.start(context)

@@ -30,9 +30,9 @@ const INDEX_INTERVAL_BYTES: &str = "index.interval.bytes=1024";
 pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: Plan) -> Result<Plan, TestError> {
     // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     let plan = plan
-        .with("group.initial.rebalance.delay.ms", "100")
-        .with("group.consumer.min.heartbeat.interval.ms", "500")
-        .with("group.consumer.heartbeat.interval.ms", "500");
+        .with_config("group.initial.rebalance.delay.ms", "100")
+        .with_config("group.consumer.min.heartbeat.interval.ms", "500")
+        .with_config("group.consumer.heartbeat.interval.ms", "500");
     let node = plan.start(context)?;
     let server = ["--bootstrap-server", node.address.as_str()];
     let offsets_file = context.path("cut.json");

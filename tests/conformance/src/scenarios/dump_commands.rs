@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 pub(super) fn dump_outputs_json(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.use_config_file();
+    let plan = context.plan()?.with_config_file();
     plan.format(context, &[])?;
     let node = plan.start(context)?;
     let cli = Cli::for_node(context, &node)?;

@@ -61,7 +61,7 @@ pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), Te
         return Err(TestError::Skipped("Kafka has no `durability` config".to_owned()));
     }
     let free = reserve_address(context)?;
-    let plan = context.plan()?.with("thalweg.metrics.listen", &free);
+    let plan = context.plan()?.with_config("thalweg.metrics.listen", &free);
     // The node's default is fsync.
     let node = plan.start(context)?;
     let at = node.address.clone();
@@ -88,7 +88,7 @@ pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), Te
         .context("after altering the configs")?;
     context.java(|java| alter(java, &at, "plain", &["--delete-config", "durability"]))?;
     node.stop()?;
-    let node = plan.with("log.durability", "pagecache").start(context)?;
+    let node = plan.with_config("log.durability", "pagecache").start(context)?;
     let at = node.address.clone();
     context.java(|java| {
         ensure_contains(

@@ -1,6 +1,6 @@
 //! Runs every example in every command's help, as a user would paste it into a shell.
 
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use super::guide::AUTHORIZER_CONFIGS;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
@@ -84,11 +84,11 @@ pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), Tes
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("the examples only apply to Thalweg".to_owned()));
     }
-    let exe = binary(context)?;
-    let mut plan = context.plan()?.with("group.initial.rebalance.delay.ms", "0");
+    let exe = thalweg_binary(context)?;
+    let mut plan = context.plan()?.with_config("group.initial.rebalance.delay.ms", "0");
     for setting in AUTHORIZER_CONFIGS {
         let (name, value) = setting.split_once('=').expect("the setting should be NAME=VALUE");
-        plan = plan.with(name, value);
+        plan = plan.with_config(name, value);
     }
     let node = plan.start(context)?;
     let dir = exe.parent().unwrap_or(Path::new("/")).display().to_string();

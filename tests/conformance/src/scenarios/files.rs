@@ -136,10 +136,10 @@ fn describe_differences(kafkas: &Files, ours: &Files) -> Vec<String> {
 
 /// Runs the workload on a fresh broker and returns its decoded files.
 fn run_workload(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Files, TestError> {
-    let plan = context.plan_for(kind)?.use_config_file();
+    let plan = context.plan_for(kind)?.with_config_file();
     plan.format(context, &[])?;
     // Take a metadata snapshot after every change.
-    let plan = plan.with("metadata.log.max.record.bytes.between.snapshots", "1");
+    let plan = plan.with_config("metadata.log.max.record.bytes.between.snapshots", "1");
     let started = unix_ms()?;
     let node = plan.start(context)?;
     let mut java = TablePeer::start("java", &node.address, &[], &context.dir)?;
@@ -251,8 +251,8 @@ fn files(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Files, TestError>
 
 /// Returns a text file's lines with IDs masked, sorted if their order comes from a map. Returns `None` for other files.
 fn read_masked_text(path: &Path, name: &str) -> Result<Option<Vec<String>>, TestError> {
-    let known = ["checkpoint", "partition.metadata", "meta.properties", ".kafka_cleanshutdown"];
-    if !known.iter().any(|known| name.ends_with(known)) {
+    let text_suffixes = ["checkpoint", "partition.metadata", "meta.properties", ".kafka_cleanshutdown"];
+    if !text_suffixes.iter().any(|text_suffixes| name.ends_with(text_suffixes)) {
         return Ok(None);
     }
     let text = std::fs::read_to_string(path).context(path.display())?;

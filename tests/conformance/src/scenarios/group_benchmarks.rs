@@ -178,8 +178,8 @@ fn await_coordinator(node: &Node) -> Result<(), TestError> {
 /// much as the smallest request.
 pub(super) fn many_members(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     // With Kafka's default backlog of 50, a member whose SYN is dropped starts a second late.
-    let plan = super::groups::plan(context)?.with("socket.listen.backlog.size", "1024");
-    let node = plan.with("group.initial.rebalance.delay.ms", "1000").start(context)?;
+    let plan = super::groups::plan(context)?.with_config("socket.listen.backlog.size", "1024");
+    let node = plan.with_config("group.initial.rebalance.delay.ms", "1000").start(context)?;
     await_coordinator(&node)?;
     let member =
         |_| Ok(Member { stream: connect(&node.address)?, id: String::new(), generation: 0, member_ids: Vec::new() });

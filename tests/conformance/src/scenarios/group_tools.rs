@@ -19,12 +19,12 @@ pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Resu
     for kind in [BrokerKind::Kafka, context.harness.target] {
         let plan = context
             .plan_for(kind)?
-            .with("group.initial.rebalance.delay.ms", "100")
-            .with("offsets.topic.num.partitions", "1")
-            .with("group.consumer.min.heartbeat.interval.ms", "100")
-            .with("group.consumer.heartbeat.interval.ms", "100")
+            .with_config("group.initial.rebalance.delay.ms", "100")
+            .with_config("offsets.topic.num.partitions", "1")
+            .with_config("group.consumer.min.heartbeat.interval.ms", "100")
+            .with_config("group.consumer.heartbeat.interval.ms", "100")
             // Target assignment computation must not depend on timing.
-            .with("group.consumer.assignment.interval.ms", "0");
+            .with_config("group.consumer.assignment.interval.ms", "0");
         let node = plan.start(context)?;
         context.java(|java| java.peer(&["group-script", &node.address]))?;
         node.stop()?;
@@ -209,13 +209,13 @@ fn check_tool_with_client(
     })?;
     context.java(|java| {
         let listed = run_groups_tool(java, at, &["--list", "--state", "--type"])?;
-        ensure(listed.lines().any(|line| words(line) == ["readers", group_type, "Stable"]), || listed.clone())?;
+        ensure(listed.lines().any(|line| split_words(line) == ["readers", group_type, "Stable"]), || listed.clone())?;
         ensure(
             run_groups_tool(java, at, &["--list", "--state", "Empty"])?.lines().all(|line| !line.contains("readers")),
             || "a group with members is listed as empty".to_owned(),
         )?;
         let described = run_groups_tool(java, at, &["--describe", "--group", "readers"])?;
-        let row = described.lines().map(words).find(|row| row.get(1..3) == Some(&["t", "1"]));
+        let row = described.lines().map(split_words).find(|row| row.get(1..3) == Some(&["t", "1"]));
         let row = row.ok_or_else(|| TestError::Failed(described.clone()))?;
         ensure(row[3..6] == ["500", "500", "0"], || described.clone())?;
         let members = run_groups_tool(java, at, &["--describe", "--group", "readers", "--members", "--verbose"])?;
@@ -232,7 +232,7 @@ fn check_tool_with_client(
     context.java(|java| check_offset_resets(java, at))
 }
 
-pub(super) fn words(line: &str) -> Vec<&str> {
+pub(super) fn split_words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
@@ -246,10 +246,10 @@ fn check_offset_resets(java: &mut Java, at: &str) -> Result<(), TestError> {
     let reset = |java: &mut Java, strategy: &[&str], expected: &str| {
         let args = [&["--reset-offsets", "--group", "readers", "--topic", "t:0", "--execute"], strategy].concat();
         let output = run_groups_tool(java, at, &args)?;
-        let moved = output.lines().any(|line| words(line) == ["readers", "t", "0", expected]);
+        let moved = output.lines().any(|line| split_words(line) == ["readers", "t", "0", expected]);
         ensure(moved, || format!("{strategy:?} to {expected}: {output}"))?;
         let described = run_groups_tool(java, at, &["--describe", "--group", "readers", "--offsets"])?;
-        let found = described.lines().any(|line| words(line).get(..4) == Some(&["readers", "t", "0", expected]));
+        let found = described.lines().any(|line| split_words(line).get(..4) == Some(&["readers", "t", "0", expected]));
         ensure(found, || format!("after {strategy:?}: {described}"))
     };
     reset(java, &["--to-earliest"], "0")?;
@@ -262,8 +262,9 @@ fn check_offset_resets(java: &mut Java, at: &str) -> Result<(), TestError> {
     let deleted = run_groups_tool(java, at, &["--delete-offsets", "--group", "readers", "--topic", "t:1"])?;
     ensure_contains(&deleted, &["Successful"])?;
     let described = run_groups_tool(java, at, &["--describe", "--group", "readers", "--offsets"])?;
-    let still =
-        described.lines().any(|line| words(line).get(..3) == Some(&["readers", "t", "1"]) && words(line)[3] != "-");
+    let still = described
+        .lines()
+        .any(|line| split_words(line).get(..3) == Some(&["readers", "t", "1"]) && split_words(line)[3] != "-");
     ensure(!still, || format!("a deleted offset is still listed: {described}"))?;
     run_groups_tool(java, at, &["--delete", "--group", "readers"])?;
     let left = run_groups_tool(java, at, &["--list"])?;

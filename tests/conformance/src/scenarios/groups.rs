@@ -16,7 +16,7 @@ const PARTITIONS: usize = 6;
 /// The load in records per second, slow enough for an interpreted client on a busy machine.
 const RECORDS_PER_SECOND: &str = "1000";
 /// The number of times that the node is killed, each while a member is joining.
-const KILLS: usize = 6;
+const KILL_COUNT: usize = 6;
 /// The API key of ConsumerGroupHeartbeat (KIP-848).
 const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
@@ -32,7 +32,7 @@ pub(super) fn plan(context: &ScenarioContext<'_>) -> Result<Plan, TestError> {
         ("group.consumer.heartbeat.interval.ms", "200"),
     ]
     .into_iter()
-    .fold(plan, |plan, (key, value)| plan.with(key, value)))
+    .fold(plan, |plan, (key, value)| plan.with_config(key, value)))
 }
 
 /// Returns whether the broker supports KIP-848.
@@ -120,12 +120,12 @@ pub(super) fn join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestEr
         .iter()
         .try_for_each(|group| group.members[1].stop_without_leaving(context))
         .context("the second member crashes")?;
-    let left = now();
+    let left_at = now();
     for group in &groups {
         let mark = group.members[2].line_count(context)?;
         group.await_reads(context, 2, mark, PARTITIONS)?;
     }
-    let elapsed = now() - left;
+    let elapsed = now() - left_at;
     let ends = end_load(context, &node)?;
     for group in &groups {
         group.members[2].wait_until(context, "a commit of the end offsets", |lines| {
@@ -153,7 +153,7 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
     let flavours = client_variants(context, supports_consumer_protocol(&node)?)?;
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
     start_load(context, &node)?;
-    for round in 0..KILLS {
+    for round in 0..KILL_COUNT {
         groups.iter_mut().try_for_each(|group| group.join(context, &node))?;
         // The number of acknowledgements determines whether the kill occurs before, during or after the rebalance that
         // the new member triggered.
@@ -169,7 +169,7 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
     for group in &groups {
         let leaving = group.members.iter().rev().skip(1);
         leaving.into_iter().try_for_each(|member| member.leave(context))?;
-        let (last, group_id) = (&group.members[KILLS - 1], group.variant.name);
+        let (last, group_id) = (&group.members[KILL_COUNT - 1], group.variant.name);
         let committed = || committed(context, &node.address, group_id);
         let until = now() + conformance::process::CLIENT_DEADLINE;
         while committed()? != ends {
@@ -234,7 +234,7 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
     let first = plan(context)?;
     // The first start formats the directory. After that, the node uses the ports that both brokers share.
     first.start(context)?.stop()?;
-    let first = first.use_config_file();
+    let first = first.with_config_file();
     let other = if first.kind == BrokerKind::Thalweg { BrokerKind::Kafka } else { BrokerKind::Thalweg };
     let mut node = first.start(context)?;
     start_load(context, &node)?;
@@ -261,9 +261,9 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
         let of_its = |lines: &[String]| {
             let has: Vec<u32> =
                 lines_of_kind(lines, "assigned").iter().filter_map(|line| line[9..].parse().ok()).collect();
-            let left: Vec<u32> =
+            let revoked: Vec<u32> =
                 lines_of_kind(lines, "revoked").iter().filter_map(|line| line[8..].parse().ok()).collect();
-            let its = ends.iter().filter(|(partition, _)| has.contains(partition) && !left.contains(partition));
+            let its = ends.iter().filter(|(partition, _)| has.contains(partition) && !revoked.contains(partition));
             has_committed_to_end(lines, &its.map(|(partition, end)| (*partition, *end)).collect()).then_some(())
         };
         member.wait_until(context, "a commit of the end offsets", of_its)?;

@@ -4,21 +4,23 @@
 mod cluster;
 mod queries;
 
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
-use conformance::guide::{Block, code_blocks};
+use conformance::guide::{Block, Numbers, check_output, code_blocks};
 use conformance::harness::{ScenarioContext, workspace_root};
 use conformance::java::{FAST_STARTUP_FLAGS, java};
 use conformance::node::BrokerKind;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The pages in reading order. Each builds on the state that the earlier ones created.
-const PAGES: [&str; 15] = [
+const PAGES: [&str; 17] = [
     "start.md",
+    "quickstart.md",
     "sql.md",
     "clients.md",
     "schemas.md",
@@ -33,6 +35,7 @@ const PAGES: [&str; 15] = [
     "upgrade.md",
     "troubleshoot.md",
     "migrate-node.md",
+    "tutorial.md",
 ];
 /// Configs that make the reader a super user, so that the pages on ACLs can be followed.
 pub(super) const AUTHORIZER_CONFIGS: [&str; 2] =
@@ -55,6 +58,8 @@ struct Reader<'s> {
     registry: String,
     proxy: String,
     sql: String,
+    /// The stdout and then the stderr of the latest shell command, for the `text output` block that follows it.
+    last_output: RefCell<String>,
 }
 
 pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -64,7 +69,7 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
     check_all_pages_covered()?;
     let bin = ctx.path("bin");
     std::fs::create_dir(&bin).context(bin.display())?;
-    let exe = std::path::absolute(binary(ctx)?).context("resolving the binary's path")?;
+    let exe = std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
     std::os::unix::fs::symlink(&exe, bin.join("thalweg")).context("thalweg")?;
     let archive = ["-czf", "thalweg-0.1.0-linux-amd64.tar.gz", "-C", "bin", "thalweg"];
     conformance::process::run(Command::new("tar").args(archive).current_dir(&ctx.dir), CLIENT_DEADLINE)?;
@@ -87,7 +92,7 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
     let node = ChildProcess::start(&mut command, &ctx.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    let reader = Reader { ctx, path, address, metrics, registry, proxy, sql };
+    let reader = Reader { ctx, path, address, metrics, registry, proxy, sql, last_output: RefCell::default() };
     for page in PAGES {
         for block in code_blocks(page)? {
             reader.run_block(&block).map_err(|error| error.context(&block.location))?;
@@ -106,12 +111,21 @@ pub(super) fn security_examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Resul
     }
     let bin = ctx.path("bin");
     std::fs::create_dir(&bin).context(bin.display())?;
-    let exe = std::path::absolute(binary(ctx)?).context("resolving the binary's path")?;
+    let exe = std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
     std::os::unix::fs::symlink(&exe, bin.join("thalweg")).context("thalweg")?;
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
     let port = ctx.port().to_string();
     let (address, none) = (format!("localhost:{port}"), String::new);
-    let reader = Reader { ctx, path, address, metrics: none(), registry: none(), proxy: none(), sql: none() };
+    let reader = Reader {
+        ctx,
+        path,
+        address,
+        metrics: none(),
+        registry: none(),
+        proxy: none(),
+        sql: none(),
+        last_output: RefCell::default(),
+    };
     let mut node = None;
     for block in code_blocks(SECURITY)? {
         match block.info_string.as_str() {
@@ -161,6 +175,8 @@ impl Reader<'_> {
         match kind {
             "sh" => self.run_shell(&text).map(drop),
             "sql" => self.run_shell(&format!("thalweg sql <<'END'\n{text}END\n")).map(drop),
+            "text output" => check_output(&text, &self.last_output.borrow(), Numbers::Exact),
+            "text output varies" => check_output(&text, &self.last_output.borrow(), Numbers::Any),
             "sh here" => self.start_and_stop_node(&text),
             "java" => self.run_sample_program(kind, external_tools::kafka_jars(), |jars| {
                 let file = self.write("Rides.java", &text)?;
@@ -208,7 +224,9 @@ impl Reader<'_> {
     }
 
     fn run_shell(&self, text: &str) -> Result<String, TestError> {
-        run(&mut self.command(strict_shell(text)), CLIENT_DEADLINE).map(|output| output.stdout_text())
+        let output = run(&mut self.command(strict_shell(text)), CLIENT_DEADLINE)?;
+        self.last_output.replace(format!("{}\n{}", output.stdout_text(), output.stderr));
+        Ok(output.stdout_text())
     }
 
     fn start(&self, text: &str) -> Result<ChildProcess, TestError> {

@@ -1,7 +1,7 @@
 //! Scenarios for the HTTP services, including operations that outlive the request that started them.
 
 use super::authentication::{OAUTH_VALIDATOR_CLASS, create_key_and_token};
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -20,7 +20,7 @@ pub(super) fn operations_outlive_requests(context: &ScenarioContext<'_>) -> Resu
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
-    let (exe, proxy) = (binary(context)?, super::metrics::reserve_address(context)?);
+    let (exe, proxy) = (thalweg_binary(context)?, super::metrics::reserve_address(context)?);
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--rest-proxy", &proxy]);
     command.args(["--set", "group.initial.rebalance.delay.ms=500"]);
@@ -136,7 +136,7 @@ fn start_secure_node(
     postgres: u16,
     (ca, key): (&Path, &Path),
 ) -> Result<(ChildProcess, String), TestError> {
-    let mut command = Command::new(binary(context)?);
+    let mut command = Command::new(thalweg_binary(context)?);
     let [registry, proxy, console] = services;
     command.args(["server", "--data", "data", "--schema-registry", registry, "--rest-proxy", proxy]);
     command.args(["--sql", &format!("https://localhost:{}", context.port())]);
@@ -171,7 +171,7 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let [registry, proxy, console] = [(); 3].map(|()| format!("https://localhost:{}", context.port()));
     let [certs_dir, others] = ["papers", "others"].map(|name| context.path(name));
     for dir in [&certs_dir, &others] {
@@ -251,8 +251,11 @@ pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestE
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
-    let (exe, registry, proxy) =
-        (binary(context)?, super::metrics::reserve_address(context)?, super::metrics::reserve_address(context)?);
+    let (exe, registry, proxy) = (
+        thalweg_binary(context)?,
+        super::metrics::reserve_address(context)?,
+        super::metrics::reserve_address(context)?,
+    );
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]);
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);

@@ -110,16 +110,16 @@ pub(super) fn oversized_batch(context: &ScenarioContext<'_>) -> Result<(), TestE
 /// `connections.max.idle.ms` closes an idle connection but not an active one.
 pub(super) fn idle_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let idle_max = Duration::from_secs(2);
-    let node = context.plan()?.with("connections.max.idle.ms", "2000").start(context)?;
+    let node = context.plan()?.with_config("connections.max.idle.ms", "2000").start(context)?;
     let (mut idle, mut busy) = (connect(&node.address)?, connect(&node.address)?);
     api_versions(&mut idle)?;
     let pause = Duration::from_millis(300);
     idle.set_read_timeout(Some(pause)).context("read timeout")?;
-    let (until, mut last_request) = (now() + CLIENT_DEADLINE, now());
+    let (until, mut last_request_at) = (now() + CLIENT_DEADLINE, now());
     // While the idle connection is open, its read timeout paces the requests on the active one.
     while expect_close(&mut idle).is_err() {
         ensure(now() < until, || "the idle connection was not closed".to_owned())?;
-        let before = std::mem::replace(&mut last_request, now());
+        let before = std::mem::replace(&mut last_request_at, now());
         if let Err(error) = api_versions(&mut busy) {
             // On a loaded machine, the pause may have exceeded the idle timeout.
             ensure(now() - before >= idle_max, || format!("an active connection was closed: {error:?}"))?;
@@ -131,7 +131,7 @@ pub(super) fn idle_connections(context: &ScenarioContext<'_>) -> Result<(), Test
 
 /// `max.connections.per.ip` rejects excess connections, keeps existing ones, and frees slots when connections close.
 pub(super) fn connections_per_ip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.plan()?.with("max.connections.per.ip", "20").start(context)?;
+    let node = context.plan()?.with_config("max.connections.per.ip", "20").start(context)?;
     let mut open = Vec::new();
     for _ in 0..40 {
         let mut stream = connect(&node.address)?;

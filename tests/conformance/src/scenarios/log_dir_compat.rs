@@ -152,8 +152,8 @@ pub(super) fn kafka_starts_on_auto_formatted_dir(context: &ScenarioContext<'_>) 
     if plan.kind == BrokerKind::Kafka {
         plan.format(context, &[])?;
     }
-    let plan = FAST_SNAPSHOT_CONFIGS.iter().fold(plan, |plan, (key, value)| plan.with(key, value));
-    let plan = disk::populate_log_dir(context, plan)?.use_config_file();
+    let plan = FAST_SNAPSHOT_CONFIGS.iter().fold(plan, |plan, (key, value)| plan.with_config(key, value));
+    let plan = disk::populate_log_dir(context, plan)?.with_config_file();
     if plan.kind == BrokerKind::Thalweg {
         await_metadata_segment_deleted(context, &plan)?;
     }
@@ -168,7 +168,7 @@ pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_
         return Err(TestError::Skipped("`thalweg` is not built".to_owned()));
     }
     for (further, expected) in [(&[][..], "4.4"), (&["--release-version", "4.0"], "4.0")] {
-        let ours = context.plan_for(BrokerKind::Thalweg)?.use_config_file();
+        let ours = context.plan_for(BrokerKind::Thalweg)?.with_config_file();
         ours.format(context, further)?;
         let node = ours.migrated_to(BrokerKind::Kafka).start(context)?;
         let address = node.address.as_str();
@@ -188,7 +188,7 @@ pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_
 
 /// Both brokers share a directory created by the tested broker's `storage format`, using Kafka's options.
 pub(super) fn storage_format(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.use_config_file();
+    let plan = context.plan()?.with_config_file();
     plan.format(context, &[])?;
     // Formatting again must fail, and with `--ignore-formatted` must succeed without changes.
     ensure(plan.format(context, &[]).is_err(), || "formatting an already formatted directory succeeded".to_owned())?;

@@ -57,7 +57,7 @@ fn skip_unless_thalweg(context: &ScenarioContext<'_>) -> Result<(), TestError> {
 pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let free = reserve_address(context)?;
-    let node = super::groups::plan(context)?.with("thalweg.metrics.listen", &free).start(context)?;
+    let node = super::groups::plan(context)?.with_config("thalweg.metrics.listen", &free).start(context)?;
     context.java(|java| {
         java.peer(&["create", &node.address, "t", "2", "1"])?;
         java.peer(&["produce-rich", &node.address, "t", "2", "100", "none"])
@@ -105,7 +105,7 @@ pub(super) fn group_metrics(context: &ScenarioContext<'_>) -> Result<(), TestErr
 pub(super) fn client_pushed_metrics(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let free = reserve_address(context)?;
-    let node = super::groups::plan(context)?.with("thalweg.metrics.listen", &free).start(context)?;
+    let node = super::groups::plan(context)?.with_config("thalweg.metrics.listen", &free).start(context)?;
     let subscribe =
         ["--bootstrap-server", &node.address, "--alter", "--name", "all", "--metrics", "*", "--interval", "100"];
     context.java(|java| {
@@ -127,8 +127,8 @@ pub(super) fn full_log_dirs(context: &ScenarioContext<'_>) -> Result<(), TestErr
     // With an exbibyte reserved, every disk is nearly full. With nothing reserved, none is.
     for (reserve, full) in [((1_i64 << 60).to_string(), 1.0), ("0".to_owned(), 0.0)] {
         let free = reserve_address(context)?;
-        let plan = context.plan()?.with("thalweg.disk.reserve.bytes", &reserve);
-        let node = plan.with("thalweg.metrics.listen", &free).start(context)?;
+        let plan = context.plan()?.with_config("thalweg.disk.reserve.bytes", &reserve);
+        let node = plan.with_config("thalweg.metrics.listen", &free).start(context)?;
         await_metrics(&free, &format!("with {reserve} bytes in reserve"), |text| {
             sum_samples(text, &["thalweg_full_log_dirs "]) == full
         })?;
@@ -141,7 +141,7 @@ pub(super) fn full_log_dirs(context: &ScenarioContext<'_>) -> Result<(), TestErr
 pub(super) fn s49_hostile_scrapers(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let http = reserve_address(context)?;
-    let node = context.plan()?.with("thalweg.metrics.listen", &http).start(context)?;
+    let node = context.plan()?.with_config("thalweg.metrics.listen", &http).start(context)?;
     let mut halves = Vec::new();
     for _ in 0..HALF_OPEN_CONNECTIONS {
         let mut stream = connect(&http)?;
@@ -185,7 +185,7 @@ fn check_error_counts(free: &str, stream: &mut TcpStream) -> Result<(), TestErro
 pub(super) fn metrics_and_health(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let free = reserve_address(context)?;
-    let node = context.plan()?.with("thalweg.metrics.listen", &free).start(context)?;
+    let node = context.plan()?.with_config("thalweg.metrics.listen", &free).start(context)?;
     for path in ["/healthz", "/readyz"] {
         let (status, body) = get(&free, path)?;
         ensure(status.contains(" 200 "), || format!("{path}: {status}: {body}"))?;

@@ -1,7 +1,7 @@
 //! Operator mistakes during cluster setup. Each must produce a message that names the cause, and none may appear to
 //! succeed.
 
-use super::commands::{Cli, binary, ensure_contains};
+use super::commands::{Cli, ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, Plan};
@@ -20,20 +20,20 @@ struct ControllerAndBroker {
 
 impl ControllerAndBroker {
     fn start(context: &ScenarioContext<'_>) -> Result<ControllerAndBroker, TestError> {
-        let plan = as_controller(context.plan_for(BrokerKind::Thalweg)?.use_config_file());
+        let plan = as_controller(context.plan_for(BrokerKind::Thalweg)?.with_config_file());
         // The broker's session must not expire on a busy machine.
-        let plan = plan.with("broker.session.timeout.ms", "3600000");
+        let plan = plan.with_config("broker.session.timeout.ms", "3600000");
         plan.format(context, &[])?;
         let controller = ready(context, &plan)?;
         let second = broker_plan(context, &plan, "2")?;
-        let cli = Cli { binary: binary(context)?, address: second.address() };
+        let cli = Cli { binary: thalweg_binary(context)?, address: second.address() };
         Ok(ControllerAndBroker { plan, controller, broker: ready(context, &second)?, cli })
     }
 }
 
 pub(super) fn duplicate_broker_id(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let pair = ControllerAndBroker::start(context)?;
-    let twin = broker_plan(context, &pair.plan, "2")?.with(REGISTRATION_TIMEOUT_CONFIG, "500");
+    let twin = broker_plan(context, &pair.plan, "2")?.with_config(REGISTRATION_TIMEOUT_CONFIG, "500");
     twin.write_config()?;
     expect_exit_with(twin.launch(context)?, &format!("another broker at {} has node.id 2", pair.cli.address))
 }
@@ -46,12 +46,12 @@ pub(super) fn duplicate_controller_id(context: &ScenarioContext<'_>) -> Result<(
         Ok::<_, TestError>((ready(context, &plan)?, controller_address(&plan)))
     };
     let ((first, _), (_second, address)) = (start()?, start()?);
-    let names_cause = |line: &str| line.contains("another controller has registered") && line.contains(&address);
-    first.await_line(CLIENT_DEADLINE, |line| names_cause(line).then_some(()))
+    let mentions_cause = |line: &str| line.contains("another controller has registered") && line.contains(&address);
+    first.await_line(CLIENT_DEADLINE, |line| mentions_cause(line).then_some(()))
 }
 
 pub(super) fn voter_without_controller_role(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan_for(BrokerKind::Thalweg)?.use_config_file();
+    let plan = context.plan_for(BrokerKind::Thalweg)?.with_config_file();
     plan.format(context, &[])?;
     ready(context, &plan)?.kill()?;
     let plan = as_broker(plan);
@@ -61,7 +61,7 @@ pub(super) fn voter_without_controller_role(context: &ScenarioContext<'_>) -> Re
 
 pub(super) fn wrong_cluster_id(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let pair = ControllerAndBroker::start(context)?;
-    let foreign_broker = broker_plan(context, &pair.plan, "3")?.with(REGISTRATION_TIMEOUT_CONFIG, "500");
+    let foreign_broker = broker_plan(context, &pair.plan, "3")?.with_config(REGISTRATION_TIMEOUT_CONFIG, "500");
     foreign_broker.write_config()?;
     let meta = foreign_broker.data.join("meta.properties");
     let text = std::fs::read_to_string(&meta).context(meta.display())?;
@@ -86,21 +86,21 @@ pub(super) fn controller_reformatted(context: &ScenarioContext<'_>) -> Result<()
 }
 
 pub(super) fn three_voters_added_concurrently(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let dynamic = context.plan_for(BrokerKind::Thalweg)?.use_config_file();
+    let dynamic = context.plan_for(BrokerKind::Thalweg)?.with_config_file();
     let fixed = Plan::static_cluster(vec![context.plan_for(BrokerKind::Thalweg)?]).remove(0);
     for plan in [dynamic, fixed] {
         plan.format(context, &[])?;
         ready(context, &plan)?.kill()?;
         let voters =
             format!("1@{},2@127.0.0.1:{},3@127.0.0.1:{}", controller_address(&plan), context.port(), context.port());
-        let plan = plan.with("controller.quorum.voters", &voters);
+        let plan = plan.with_config("controller.quorum.voters", &voters);
         plan.write_config()?;
         expect_exit_with(plan.launch(context)?, "controller.quorum.voters adds [2, 3]")?;
     }
     Ok(())
 }
 
-pub(super) fn wrong_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn commands_reject_wrong_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let pair = ControllerAndBroker::start(context)?;
     pair.cli.stdout(&["topic", "create", "t"])?;
     for (line, reason) in [
@@ -116,7 +116,7 @@ pub(super) fn wrong_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError
     Ok(())
 }
 
-pub(super) fn absent_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn commands_report_offline_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let ControllerAndBroker { plan, controller, broker, cli } = ControllerAndBroker::start(context)?;
     ready(context, &broker_plan(context, &plan, "3")?)?.kill()?;
     let is_missed = || Ok(cli.stdout(&["cluster", "describe"])?.contains("fenced").then_some(()));
@@ -131,9 +131,9 @@ pub(super) fn absent_nodes(context: &ScenarioContext<'_>) -> Result<(), TestErro
     )?;
     expect_cli_failure(&cli, "cluster health", "no majority of the controllers is reachable")?;
     expect_cli_failure(&cli, "doctor", "no majority of the controllers is reachable")?;
-    let names_cause =
+    let mentions_cause =
         |line: &str| line.contains("waiting for the controller") && line.contains(&controller_address(&plan));
-    broker.await_line(CLIENT_DEADLINE, |line| names_cause(line).then_some(()))
+    broker.await_line(CLIENT_DEADLINE, |line| mentions_cause(line).then_some(()))
 }
 
 /// Returns a formatted broker that bootstraps its quorum from `controller`.
@@ -145,17 +145,21 @@ fn broker_plan(context: &ScenarioContext<'_>, controller: &Plan, id: &str) -> Re
 
 fn joining_controller_plan(context: &ScenarioContext<'_>, controller: &Plan, id: &str) -> Result<Plan, TestError> {
     let plan = Plan::dynamic_cluster(vec![context.plan_for(BrokerKind::Thalweg)?]).remove(0);
-    Ok(plan.with("node.id", id).with("controller.quorum.bootstrap.servers", &controller_address(controller)))
+    Ok(plan
+        .with_config("node.id", id)
+        .with_config("controller.quorum.bootstrap.servers", &controller_address(controller)))
 }
 
 fn as_broker(plan: Plan) -> Plan {
     let listener = format!("PLAINTEXT://{}", plan.address());
-    plan.with("process.roles", "broker").with("listeners", &listener)
+    plan.with_config("process.roles", "broker").with_config("listeners", &listener)
 }
 
 fn as_controller(plan: Plan) -> Plan {
     let listener = format!("CONTROLLER://{}", controller_address(&plan));
-    plan.with("process.roles", "controller").with("listeners", &listener).with("advertised.listeners", &listener)
+    plan.with_config("process.roles", "controller")
+        .with_config("listeners", &listener)
+        .with_config("advertised.listeners", &listener)
 }
 
 fn controller_address(plan: &Plan) -> String {

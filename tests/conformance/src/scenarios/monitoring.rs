@@ -1,6 +1,6 @@
 //! Tests the shipped dashboard and alerts with a real Prometheus that scrapes a node. Every query must return data.
 
-use super::commands::{Cli, binary};
+use super::commands::{Cli, thalweg_binary};
 use super::metrics::{get, reserve_address};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
@@ -23,9 +23,9 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     let bin = external_tools::prometheus()?;
     let metrics = reserve_address(context)?;
     // The alert about restarts has data only on a node that runs a service.
-    let plan = context.plan()?.with("thalweg.schema.registry.listen", &reserve_address(context)?);
-    let node = plan.with("thalweg.metrics.listen", &metrics).start(context)?;
-    let cli = Cli { binary: binary(context)?, address: node.address.clone() };
+    let plan = context.plan()?.with_config("thalweg.schema.registry.listen", &reserve_address(context)?);
+    let node = plan.with_config("thalweg.metrics.listen", &metrics).start(context)?;
+    let cli = Cli { binary: thalweg_binary(context)?, address: node.address.clone() };
     cli.stdout(&["demo", "--records", "5000", "--bootstrap", &node.address])?;
     check_with_promtool(context, &bin, &metrics)?;
 

@@ -1,6 +1,6 @@
 //! Manual operator tasks, and what the commands and the node's log report about them.
 
-use super::commands::{Cli, binary, ensure_contains};
+use super::commands::{Cli, ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, Node};
@@ -33,7 +33,7 @@ pub(super) fn consume_follow_times_out(context: &ScenarioContext<'_>) -> Result<
     ensure(output == "only\n", || format!("`consume --follow` printed {output:?}"))?;
     node.stop()?;
     // The time that a member takes to join does not count toward the timeout.
-    let node = context.plan()?.with("group.initial.rebalance.delay.ms", "3000").start(context)?;
+    let node = context.plan()?.with_config("group.initial.rebalance.delay.ms", "3000").start(context)?;
     let cli = Cli::for_node(context, &node)?;
     cli.run_with_stdin(&["produce", "walks"], &write_one_line_file(context, "only")?)?;
     let output =
@@ -44,7 +44,7 @@ pub(super) fn consume_follow_times_out(context: &ScenarioContext<'_>) -> Result<
 
 /// Regression test: the demo's hints named a binary that was not on the `PATH`.
 pub(super) fn demo_hints_are_runnable(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     // Use a path with spaces, which a shell would split.
     let dir = context.path("a folder of mine");
     std::fs::create_dir(&dir).context(dir.display())?;
@@ -69,7 +69,7 @@ pub(super) fn demo_hints_are_runnable(context: &ScenarioContext<'_>) -> Result<(
 /// Regression test: the demo's records had timestamps from weeks ago, and the next retention check deleted them.
 pub(super) fn demo_records_survive_retention(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let node = context.plan()?.with("log.retention.check.interval.ms", "100").start(context)?;
+    let node = context.plan()?.with_config("log.retention.check.interval.ms", "100").start(context)?;
     let cli = Cli::for_node(context, &node)?;
     cli.stdout(&["demo", "--once", "--records", "5000", "--bootstrap", &node.address])?;
     cli.stdout(&["topic", "create", "witness", "--partitions", "1", "--config", "retention.ms=1"])?;
@@ -109,12 +109,12 @@ pub(super) fn warns_about_no_op_configs(context: &ScenarioContext<'_>) -> Result
 /// directory from a node with such a listener must start without it.
 pub(super) fn single_node_opens_one_port(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let before = context.plan()?.use_config_file();
+    let before = context.plan()?.with_config_file();
     before.format(context, &[])?;
     let node = before.start(context)?;
     ensure(node_port_count(&node)? == 2, || "a node with a controller listener should open two ports".to_owned())?;
     node.stop()?;
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     for data in [before.data.clone(), context.path("new")] {
         let node = CustomArgsNode::start(context, &exe, &data, &[])?;
         let ports = listening_port_count(node.process.pid())?;
@@ -182,7 +182,8 @@ impl CustomArgsNode {
 /// Regression test: with a wrong advertised address, commands hung for 30 seconds and then reported only the address.
 pub(super) fn wrong_advertised_address(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let node = context.plan()?.with("advertised.listeners", "PLAINTEXT://nowhere.invalid:9092").start(context)?;
+    let node =
+        context.plan()?.with_config("advertised.listeners", "PLAINTEXT://nowhere.invalid:9092").start(context)?;
     let cli = Cli::for_node(context, &node)?;
     let line = write_one_line_file(context, "x")?;
     for words in [&["topic", "create", "rides"][..], &["produce", "rides", &line.display().to_string()]] {
@@ -200,7 +201,7 @@ pub(super) fn wrong_advertised_address(context: &ScenarioContext<'_>) -> Result<
 /// Regression test: log levels could only be set through the environment at startup.
 pub(super) fn dynamic_log_levels(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let flags = ["--log-level", "off,thalweg_server=debug", "--log-format", "json"];
     let node = CustomArgsNode::start(context, &exe, &context.path("data"), &flags)?;
     let cli = Cli { binary: exe, address: node.address.clone() };
@@ -227,7 +228,7 @@ pub(super) fn dynamic_log_levels(context: &ScenarioContext<'_>) -> Result<(), Te
 /// Regression test: SIGQUIT, which Kafka users send for a thread dump, terminated the node.
 pub(super) fn sigquit_does_not_terminate(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let node = CustomArgsNode::start(context, &exe, &context.path("data"), &["--log-level", "warn"])?;
     let cli = Cli { binary: exe, address: node.address.clone() };
     cli.stdout(&["topic", "create", "rides", "--partitions", "3"])?;
@@ -244,7 +245,7 @@ pub(super) fn sigquit_does_not_terminate(context: &ScenarioContext<'_>) -> Resul
 /// Regression test: the log did not report topic changes, config changes or retention.
 pub(super) fn changes_are_logged(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let node = context.plan()?.with("log.retention.check.interval.ms", "100").start(context)?;
+    let node = context.plan()?.with_config("log.retention.check.interval.ms", "100").start(context)?;
     let cli = Cli::for_node(context, &node)?;
     let line = write_one_line_file(context, "old at once")?;
     for (words, expected) in [

@@ -1,6 +1,6 @@
 //! A node's services authorize each request as the user and the host that it came from.
 
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
@@ -31,7 +31,7 @@ impl Node {
         if context.harness.target == BrokerKind::Kafka {
             return Err(TestError::Skipped("Apache Kafka has no HTTP services".to_owned()));
         }
-        let binary_path = binary(context)?;
+        let binary_path = thalweg_binary(context)?;
         let [registry, proxy, sql] = [(); 3].map(|()| format!("127.0.0.1:{}", context.port()));
         let mut command = Command::new(&binary_path);
         command.args(["server", "--data", "data", "--schema-registry", &registry, "--rest-proxy", &proxy]);
@@ -212,7 +212,7 @@ fn cluster_id(node: &Node) -> Result<String, TestError> {
     Ok(info["KsqlServerInfo"]["kafkaClusterId"].as_str().unwrap_or_default().to_owned())
 }
 
-pub(super) fn topic_options_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn sql_topic_options_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = Node::start(context)?;
     let declare = |topic: &str, options: &str| {
         format!("CREATE STREAM s (n INT) WITH (KAFKA_TOPIC='{topic}', FORMAT='JSON', {options});")

@@ -6,7 +6,7 @@
 //! and back. With `THALWEG_MIGRATION_KILLS`, all nodes start as Kafka. They are restarted once for a baseline of the
 //! pauses, then migrated and rolled back, and finally that many are killed and restarted as the other implementation.
 
-use super::commands::{Cli, binary};
+use super::commands::{Cli, thalweg_binary};
 use conformance::error::{TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, Node, Plan};
@@ -39,7 +39,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         ];
         let plan = |kind: &BrokerKind| {
             let plan = ctx.plan_for(*kind)?;
-            Ok(configs.iter().fold(plan, |plan, (name, value)| plan.with(name, value)))
+            Ok(configs.iter().fold(plan, |plan, (name, value)| plan.with_config(name, value)))
         };
         let plans: Result<Vec<Plan>, TestError> = kinds.iter().map(plan).collect();
         let plans: Vec<Plan> = Plan::static_cluster(plans?).into_iter().map(Plan::with_fast_startup).collect();
@@ -136,7 +136,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
 pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let kills = std::env::var("THALWEG_MIGRATION_KILLS").ok().and_then(|kills| kills.parse::<usize>().ok());
     let first = if kills.is_some() { [BrokerKind::Kafka; 3] } else { [BrokerKind::Thalweg; 3] };
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let mut cluster = Cluster::start(context, &first)?;
     let cli = Cli { binary: exe, address: cluster.address() };
     for topic in ["rides", "copies", "streamed"] {

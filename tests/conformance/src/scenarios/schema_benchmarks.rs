@@ -1,6 +1,6 @@
 //! Measures the cost of schemas and HTTP. The results are printed, not asserted.
 
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
@@ -20,8 +20,11 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has neither a registry nor a proxy".to_owned()));
     }
-    let (exe, registry, proxy) =
-        (binary(context)?, super::metrics::reserve_address(context)?, super::metrics::reserve_address(context)?);
+    let (exe, registry, proxy) = (
+        thalweg_binary(context)?,
+        super::metrics::reserve_address(context)?,
+        super::metrics::reserve_address(context)?,
+    );
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]);
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
@@ -85,8 +88,8 @@ fn schemas() -> String {
             |at: usize| format!(r#"{{\"name\":\"f{at}_{number}\",\"type\":[\"null\",\"string\"],\"default\":null}}"#);
         let fields: Vec<String> = (0..10).map(field).collect();
         let schema = format!(r#"{{\"type\":\"record\",\"name\":\"R\",\"fields\":[{}]}}"#, fields.join(","));
-        let start = format!(r#"{{"subject":"topic-{number}-value","version":1,"id":{number},"#);
-        writeln!(lines, r#"{start}"schemaType":"AVRO","schema":"{schema}"}}"#)
+        let prefix = format!(r#"{{"subject":"topic-{number}-value","version":1,"id":{number},"#);
+        writeln!(lines, r#"{prefix}"schemaType":"AVRO","schema":"{schema}"}}"#)
             .expect("writing to a string cannot fail");
     }
     lines

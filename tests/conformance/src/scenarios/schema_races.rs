@@ -27,7 +27,7 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
     // The transaction state that grants the right to write must survive the killed node.
     let plan = |registry: &String| {
         let plan = context.plan_for(BrokerKind::Thalweg)?.with_args(&["--schema-registry", registry]);
-        Ok(plan.with("transaction.state.log.replication.factor", "3"))
+        Ok(plan.with_config("transaction.state.log.replication.factor", "3"))
     };
     let plans = Plan::static_cluster(registries.iter().map(plan).collect::<Result<Vec<Plan>, TestError>>()?);
     plans.iter().try_for_each(|plan| plan.format(context, &[]))?;

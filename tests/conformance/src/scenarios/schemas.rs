@@ -1,6 +1,6 @@
 //! Exchanges schema-encoded records between third-party clients and the `thalweg` CLI, using a node's Schema Registry.
 
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
@@ -65,7 +65,7 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no schema registry".to_owned()));
     }
-    let (exe, clients) = (binary(context)?, clients(context)?);
+    let (exe, clients) = (thalweg_binary(context)?, clients(context)?);
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);
@@ -138,7 +138,7 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no schema registry".to_owned()));
     }
-    let (exe, python) = (binary(context)?, external_tools::python()?);
+    let (exe, python) = (thalweg_binary(context)?, external_tools::python()?);
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);
@@ -182,7 +182,7 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no schema validation".to_owned()));
     }
-    let (exe, python) = (binary(context)?, external_tools::python()?);
+    let (exe, python) = (thalweg_binary(context)?, external_tools::python()?);
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);

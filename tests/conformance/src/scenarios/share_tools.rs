@@ -1,7 +1,7 @@
 //! Tests Kafka's console share consumer and `kafka-share-groups`. The expectations are those of Kafka 4.4.0: the
 //! scenario passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
 
-use super::group_tools::{ensure_contains, words};
+use super::group_tools::{ensure_contains, split_words};
 use super::table;
 use conformance::error::{TestError, ensure};
 use conformance::harness::ScenarioContext;
@@ -18,9 +18,9 @@ const CONSOLE_SHARE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleSha
 pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = table::plan(context.plan()?).start(context)?;
     let mut peer = TablePeer::start("librdkafka", &node.address, &[], &context.dir)?;
-    let mut order = |command: &str, response: &str| {
+    let mut order = |command: &str, expected: &str| {
         let output = peer.run_command(command)?;
-        ensure(output == [response], || format!("`{command}`: {output:?}"))
+        ensure(output == [expected], || format!("`{command}`: {output:?}"))
     };
     order("create jobs 1", "created")?;
     order("rules workers share.auto.offset.reset=earliest", "altered")?;
@@ -74,7 +74,7 @@ impl ShareGroupTools<'_> {
         let missing = || format!("{args:?} did not print {row:?}:\n{}", last.borrow());
         poll_until(DEADLINE, missing, || {
             last.replace(self.run_tool(args)?);
-            Ok(last.borrow().lines().any(|line| words(line).ends_with(row)).then_some(()))
+            Ok(last.borrow().lines().any(|line| split_words(line).ends_with(row)).then_some(()))
         })
     }
 
@@ -92,6 +92,6 @@ impl ShareGroupTools<'_> {
             CONSOLE_SHARE_CONSUMER,
             &[&base_args[..], &options, &["--timeout-ms", "30000"], further].concat(),
         )?;
-        ensure(words(&read) == words(expected), || format!("the console consumer printed:\n{read}"))
+        ensure(split_words(&read) == split_words(expected), || format!("the console consumer printed:\n{read}"))
     }
 }

@@ -1,6 +1,6 @@
 //! A node runs its services in child processes. Their failures never reach the broker, and they never outlive it.
 
-use super::commands::binary;
+use super::commands::thalweg_binary;
 use super::metrics::{get, reserve_address};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
@@ -26,7 +26,7 @@ fn server(context: &ScenarioContext<'_>, configs: &[&str]) -> Result<Command, Te
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no service processes".to_owned()));
     }
-    let mut command = Command::new(binary(context)?);
+    let mut command = Command::new(thalweg_binary(context)?);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]).current_dir(&context.dir);
     command.args(configs.iter().flat_map(|config| ["--set", config]));
     Ok(command)
@@ -44,7 +44,7 @@ impl Node {
         ];
         let process = ChildProcess::start(&mut server(context, &configs)?, &context.path("node.log"))?;
         let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        Ok(Node { binary: binary(context)?, process, bootstrap, metrics, registry, sql })
+        Ok(Node { binary: thalweg_binary(context)?, process, bootstrap, metrics, registry, sql })
     }
 
     fn command(&self, words: &str) -> Command {

@@ -57,8 +57,10 @@ pub(super) fn run_all_rows(context: &ScenarioContext<'_>) -> Result<(), TestErro
 fn run_on_cluster(context: &ScenarioContext<'_>, nodes: usize) -> Result<(), TestError> {
     let replicated = |plan: Plan| {
         let topics = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
-        let plan = plan.with("min.insync.replicas", &(nodes / 2 + 1).to_string());
-        topics.iter().fold(plan, |plan, topic| plan.with(&format!("{topic}.replication.factor"), &nodes.to_string()))
+        let plan = plan.with_config("min.insync.replicas", &(nodes / 2 + 1).to_string());
+        topics
+            .iter()
+            .fold(plan, |plan, topic| plan.with_config(&format!("{topic}.replication.factor"), &nodes.to_string()))
     };
     let plans: Result<Vec<Plan>, TestError> = (0..nodes).map(|_| context.plan().map(plan).map(replicated)).collect();
     let (plans, running) = Plan::start_cluster(plans?, context)?;
@@ -91,16 +93,16 @@ fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &Outcomes) -> Result<
 pub(crate) fn plan(plan: Plan) -> Plan {
     // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     plan.with_default_retention()
-        .with("group.initial.rebalance.delay.ms", "0")
-        .with("auto.create.topics.enable", "false")
-        .with("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100")
-        .with("group.consumer.min.heartbeat.interval.ms", "500")
-        .with("group.consumer.heartbeat.interval.ms", "500")
-        .with("group.share.min.heartbeat.interval.ms", "200")
-        .with("group.share.heartbeat.interval.ms", "200")
-        .with("group.share.assignment.interval.ms", "0")
-        .with("group.share.min.record.lock.duration.ms", "1000")
-        .with("share.coordinator.state.topic.num.partitions", "1")
+        .with_config("group.initial.rebalance.delay.ms", "0")
+        .with_config("auto.create.topics.enable", "false")
+        .with_config("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100")
+        .with_config("group.consumer.min.heartbeat.interval.ms", "500")
+        .with_config("group.consumer.heartbeat.interval.ms", "500")
+        .with_config("group.share.min.heartbeat.interval.ms", "200")
+        .with_config("group.share.heartbeat.interval.ms", "200")
+        .with_config("group.share.assignment.interval.ms", "0")
+        .with_config("group.share.min.record.lock.duration.ms", "1000")
+        .with_config("share.coordinator.state.topic.num.partitions", "1")
 }
 
 /// Runs every row with every available client, then has each client read the shared rows written by the others.

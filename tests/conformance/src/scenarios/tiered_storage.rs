@@ -1,7 +1,7 @@
 //! Tiered storage against third-party emulators of S3 and Azure. A proxy in front of S3 rejects requests and aborts
 //! uploads midway.
 
-use super::commands::{Cli, binary};
+use super::commands::{Cli, thalweg_binary};
 use crate::clients::consume_with_java_console;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
@@ -29,7 +29,7 @@ const AZURITE_ACCOUNT: &str = "devstoreaccount1";
 const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
 /// All written records can be read, also after the topic is deleted and restored. In the end, no objects remain.
-pub(super) fn with_flaky_s3(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn works_with_flaky_s3(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let (python, port) = (external_tools::moto()?, context.port());
     let mut command = Command::new(python);
@@ -57,7 +57,7 @@ pub(super) fn with_flaky_s3(context: &ScenarioContext<'_>) -> Result<(), TestErr
     s3.kill()
 }
 
-pub(super) fn with_azure(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let (script, port) = (external_tools::azurite()?, context.port().to_string());
     let mut command = Command::new("node");
@@ -116,7 +116,7 @@ fn check_tiered_topic(
     store: &[String],
     objects: &dyn Fn() -> Result<usize, TestError>,
 ) -> Result<(), TestError> {
-    let exe = binary(context)?;
+    let exe = thalweg_binary(context)?;
     let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]).current_dir(&context.dir);
     let configs = [
@@ -159,7 +159,7 @@ fn check_tiered_topic(
     let deleted = cli.stdout(&["topic", "list", "--deleted"])?;
     ensure(deleted.contains(TOPIC), || format!("unexpected list of deleted topics: {deleted}"))?;
     let back = cli.stdout(&["topic", "undelete", TOPIC])?;
-    ensure(back.contains(&format!("restored topic {TOPIC} with 1 partitions")), || back)?;
+    ensure(back.contains(&format!("restored topic {TOPIC} with 1 partition,")), || back)?;
     let described = cli.stdout(&["topic", "describe", TOPIC])?;
     ensure(described.contains(&segment) && !described.contains("thalweg.remote.log.restore.source"), || described)?;
     let end = cli.stdout(&["topic", "offsets", TOPIC, "-o", "json"])?;
@@ -201,7 +201,7 @@ impl FaultyProxy {
                 if ends.load(Ordering::Relaxed) {
                     return;
                 }
-                let injected = [
+                let fault = [
                     ConnectionFault::Respond503,
                     ConnectionFault::CloseAfter(200_000),
                     ConnectionFault::Fragment,
@@ -209,9 +209,7 @@ impl FaultyProxy {
                 ][number % 4];
                 // If the connection cannot be forwarded, it closes, which is fine.
                 drop(
-                    std::thread::Builder::new()
-                        .name("proxy".to_owned())
-                        .spawn(move || forward(client, server, injected)),
+                    std::thread::Builder::new().name("proxy".to_owned()).spawn(move || forward(client, server, fault)),
                 );
             }
         };
@@ -239,9 +237,9 @@ enum ConnectionFault {
     Fragment,
 }
 
-fn forward(mut client: TcpStream, port: u16, injected: ConnectionFault) -> std::io::Result<()> {
+fn forward(mut client: TcpStream, port: u16, fault: ConnectionFault) -> std::io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
-    if matches!(injected, ConnectionFault::Respond503) {
+    if matches!(fault, ConnectionFault::Respond503) {
         let _bytes_read = client.read(&mut buffer)?;
         let busy = "HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
         return client.write_all(busy.as_bytes());
@@ -256,10 +254,10 @@ fn forward(mut client: TcpStream, port: u16, injected: ConnectionFault) -> std::
     loop {
         let read = client.read(&mut buffer).unwrap_or(0);
         passed += read;
-        if read == 0 || matches!(injected, ConnectionFault::CloseAfter(bytes) if passed > bytes) {
+        if read == 0 || matches!(fault, ConnectionFault::CloseAfter(bytes) if passed > bytes) {
             break;
         }
-        let chunk = if matches!(injected, ConnectionFault::Fragment) { FRAGMENT_BYTES } else { read };
+        let chunk = if matches!(fault, ConnectionFault::Fragment) { FRAGMENT_BYTES } else { read };
         if buffer[..read].chunks(chunk).any(|chunk| server.write_all(chunk).is_err()) {
             break;
         }

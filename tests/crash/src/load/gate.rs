@@ -20,7 +20,7 @@ struct State {
     active_clients: usize,
     /// Idle clients that have no unacknowledged requests.
     idle_clients: BTreeSet<usize>,
-    acked: u64,
+    acked_records: u64,
     /// For stall reports: how often each client has entered and, unless it is inside, why it last left.
     entry_stats: BTreeMap<usize, (u64, Option<String>)>,
 }
@@ -103,8 +103,8 @@ impl ClientGate {
     }
 
     /// Returns the number of records acknowledged so far.
-    pub(super) fn acked_so_far(&self) -> u64 {
-        self.lock().acked
+    pub(super) fn acked_count(&self) -> u64 {
+        self.lock().acked_records
     }
 
     /// Returns whether clients may continue.
@@ -114,15 +114,17 @@ impl ClientGate {
     }
 
     /// Counts records acknowledged with acks=all.
-    pub(super) fn acked(&self, records: u64) {
-        self.lock().acked += records;
+    pub(super) fn record_acks(&self, records: u64) {
+        self.lock().acked_records += records;
         self.changed.notify_all();
     }
 
     /// Throttles a client to the pace of the others: waits briefly, or until `records` more records are acknowledged.
     pub(super) fn throttle(&self, records: u64) {
-        let target = self.lock().acked + records;
-        self.wait(MAX_THROTTLE_WAIT, |state| state.acked >= target || state.address.is_none() || state.is_shut_down);
+        let target = self.lock().acked_records + records;
+        self.wait(MAX_THROTTLE_WAIT, |state| {
+            state.acked_records >= target || state.address.is_none() || state.is_shut_down
+        });
     }
 
     pub(super) fn open(&self, address: &str) {
@@ -139,8 +141,8 @@ impl ClientGate {
     }
 
     pub(super) fn await_acks(&self, more: u64, deadline: Duration) -> bool {
-        let target = self.lock().acked + more;
-        self.wait(deadline, |state| state.acked >= target)
+        let target = self.lock().acked_records + more;
+        self.wait(deadline, |state| state.acked_records >= target)
     }
 
     /// Waits until every client is idle with no unacknowledged requests.

@@ -24,7 +24,7 @@ struct Pending {
     count: u64,
     bytes: Vec<u8>,
     sent_at: Tick,
-    in_flight: bool,
+    is_in_flight: bool,
 }
 
 /// The batches for one partition.
@@ -34,7 +34,7 @@ struct PartitionBatchQueue {
     pending: VecDeque<Pending>,
     /// Whether a batch was rejected since the node started, because the log directory is offline or the topic does not
     /// exist yet.
-    suspended: bool,
+    is_suspended: bool,
 }
 
 pub(super) struct IdempotentProducer {
@@ -53,7 +53,8 @@ pub(super) struct IdempotentProducer {
 
 impl IdempotentProducer {
     pub(super) fn new(producer_index: u32, cast: &Cast, seed: u64) -> IdempotentProducer {
-        let queue = |partition| PartitionBatchQueue { partition, next: 0, pending: VecDeque::new(), suspended: false };
+        let queue =
+            |partition| PartitionBatchQueue { partition, next: 0, pending: VecDeque::new(), is_suspended: false };
         IdempotentProducer {
             producer_index,
             id: None,
@@ -87,10 +88,10 @@ impl IdempotentProducer {
             if flight.len() == self.partitions_per_request {
                 break;
             }
-            if queue.suspended {
+            if queue.is_suspended {
                 continue;
             }
-            let unsent = queue.pending.iter().position(|pending| !pending.in_flight);
+            let unsent = queue.pending.iter().position(|pending| !pending.is_in_flight);
             if unsent.is_none() && (!may_start || queue.pending.len() >= WINDOW || queue.next >= SEQUENCE_MAX) {
                 continue;
             }
@@ -104,13 +105,13 @@ impl IdempotentProducer {
                     count,
                     bytes,
                     sent_at: world.tick(),
-                    in_flight: false,
+                    is_in_flight: false,
                 });
                 queue.next += count;
                 queue.pending.len() - 1
             });
             let pending = &mut queue.pending[unsent];
-            pending.in_flight = true;
+            pending.is_in_flight = true;
             batches.push((queue.partition, pending.bytes.clone()));
             flight.push(at);
         }
@@ -134,7 +135,7 @@ impl IdempotentProducer {
             let at = flight.iter().copied().find(|at| self.queues[*at].partition == partition);
             let Some(at) = at else { return fail(format!("unexpected response for partition {partition}")) };
             let queue = &mut self.queues[at];
-            if error == 0 && !queue.suspended {
+            if error == 0 && !queue.is_suspended {
                 let Some(done) = queue.pending.pop_front() else { return fail("a response has no pending batch") };
                 let span = Span { invoked: done.sent_at, completed };
                 let first_value = Value { producer: self.producer_index, counter: done.first_counter };
@@ -147,21 +148,21 @@ impl IdempotentProducer {
                     acks: Acks::All,
                     outcome,
                 });
-                world.gate.acked(done.count);
-            } else if queue.suspended {
+                world.gate.record_acks(done.count);
+            } else if queue.is_suspended {
                 // Batches after a rejected one are also rejected, and are retried with it.
             } else if error == STORAGE_ERROR && !world.is_cluster() {
-                queue.suspended = true;
+                queue.is_suspended = true;
             } else if error == STORAGE_ERROR || RETRIABLE_ERRORS.contains(&error) {
                 // The next connection goes to the partition's new leader.
                 failed = Some(error);
-                queue.suspended = true;
+                queue.is_suspended = true;
             } else {
                 let span = Span { invoked: completed, completed };
                 let first_value = queue.pending.front().map_or(0, |pending| pending.first_counter);
                 let description = format!("Produce of {}#{first_value}: error {error}", self.producer_index);
                 events.push(Event::Rejected { span, partition, description });
-                queue.suspended = true;
+                queue.is_suspended = true;
             }
         }
         failed.map_or(Ok(()), |error| fail(format!("Produce: {error}")))
@@ -193,9 +194,9 @@ impl Client for IdempotentProducer {
     fn abandon_in_flight(&mut self, _world: &SharedState, events: &mut Vec<Event>) {
         self.in_flight.clear();
         for queue in &mut self.queues {
-            queue.suspended = false;
+            queue.is_suspended = false;
             for pending in &mut queue.pending {
-                pending.in_flight = false;
+                pending.is_in_flight = false;
                 events.push(Event::Produced {
                     span: Span { invoked: pending.sent_at, completed: Tick::MAX },
                     partition: queue.partition,

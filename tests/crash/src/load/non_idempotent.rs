@@ -132,7 +132,7 @@ impl Client for NonIdempotentProducer {
     ) -> Result<(), TestError> {
         loop {
             let keep_sending = world.gate.is_open() && !world.is_draining();
-            if keep_sending && self.records_sent > world.gate.acked_so_far() + MAX_RECORDS_AHEAD {
+            if keep_sending && self.records_sent > world.gate.acked_count() + MAX_RECORDS_AHEAD {
                 // This client does not wait for the disk, so without throttling it would dominate the load.
                 world.gate.throttle(MAX_RECORDS_AHEAD / 8);
             }

@@ -37,10 +37,10 @@ impl DiskFullFixture {
     fn start(context: &ScenarioContext<'_>, reserve_mib: u64) -> Result<DiskFullFixture, TestError> {
         let volume = Volume::ext4(&context.dir, "volume", VOLUME_MIB, "")?;
         let plan = Plan::new(&[volume.mount_point.join("data")], &context.path("node.log"))
-            .with("thalweg.disk.reserve.bytes", reserve_mib * MIB);
+            .with_config("thalweg.disk.reserve.bytes", reserve_mib * MIB);
         let node = plan.start()?;
         // A non-idempotent producer does not retry a rejected batch, so it would send rejected batches without end.
-        let cast = Cast { non_idempotent: 0, max_padding_bytes: 4_000, ..Cast::default() };
+        let cast = Cast { non_idempotent_producers: 0, max_padding_bytes: 4_000, ..Cast::default() };
         let load = Load::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
         load.open(&node.address);

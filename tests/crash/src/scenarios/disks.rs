@@ -46,11 +46,11 @@ impl TwoLogDirNode {
             std::fs::create_dir_all(dir).context(dir.display())?;
         }
         let plan = Plan::new(&[healthy, failing.to_owned()], &context.path("node.log"))
-            .with("metadata.log.dir", metadata.display())
+            .with_config("metadata.log.dir", metadata.display())
             // Do not write no-op records to an idle metadata log.
-            .with("metadata.max.idle.interval.ms", 0)
+            .with_config("metadata.max.idle.interval.ms", 0)
             // The volumes are smaller than the default reserve.
-            .with("thalweg.disk.reserve.bytes", 0);
+            .with_config("thalweg.disk.reserve.bytes", 0);
         let node = plan.start()?;
         let load = Load::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
@@ -116,7 +116,7 @@ impl TwoLogDirNode {
         self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
         let threads = strace::threads(self.node()?.process.pid(), thread)?;
         let Some(victim) = threads.last() else { return fail(format!("no thread is named {thread}")) };
-        strace::inject(*victim, call, error, 10, trace)
+        strace::inject_syscall_error(*victim, call, error, 10, trace)
     }
 
     /// Waits until the failed directory's partitions return a storage error.
@@ -175,7 +175,7 @@ fn check_history(history: &[Event], when: &str) -> Result<(), TestError> {
 
 fn cast() -> Cast {
     // No groups or extra topics, because the test cannot control which directory their partitions are in.
-    Cast { idempotent: 2, non_idempotent: 1, consumers: 1, groups: 0, topics: false, ..Cast::default() }
+    Cast { idempotent: 2, non_idempotent_producers: 1, consumers: 1, groups: 0, topics: false, ..Cast::default() }
 }
 
 /// One log directory's disk loses power while the node is running, so every further access fails.

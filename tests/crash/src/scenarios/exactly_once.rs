@@ -176,7 +176,7 @@ fn run_with_faults(
          times; {} s, slowest round {} ms, after {}",
         faults.len(),
         play.balance_checks,
-        play.accounts.aborted + play.outputs.iter().map(|reader| reader.aborted).sum::<usize>(),
+        play.accounts_reader.aborted + play.output_readers.iter().map(|reader| reader.aborted).sum::<usize>(),
         play.exit_count,
         (now() - started).as_secs(),
         longest.0.as_millis(),
@@ -197,8 +197,8 @@ struct ExactlyOnceRun<'a> {
     /// write.
     exit_count: u32,
     exits_since_last_write: u32,
-    outputs: Vec<Reader>,
-    accounts: Reader,
+    output_readers: Vec<Reader>,
+    accounts_reader: Reader,
     /// The amount of money missing from the accounts.
     missing_amount: i64,
     /// The number of account changes included in `missing_amount`.
@@ -221,8 +221,8 @@ impl<'a> ExactlyOnceRun<'a> {
             application: None,
             exit_count: 0,
             exits_since_last_write: 0,
-            outputs: readers("out"),
-            accounts: Reader::new("accounts", 0),
+            output_readers: partition_readers("out"),
+            accounts_reader: Reader::new("accounts", 0),
             missing_amount: 0,
             counted: 0,
             balance_checks: 0,
@@ -246,13 +246,13 @@ impl<'a> ExactlyOnceRun<'a> {
     fn await_written(&mut self, count: u64) -> Result<(), TestError> {
         let until_then = poll_until(CLIENT_DEADLINE, String::new, || {
             self.poll()?;
-            Ok((self.outputs() >= count).then_some(()))
+            Ok((self.output_count() >= count).then_some(()))
         });
-        until_then.context(format!("{} of {count} records were written", self.outputs()))
+        until_then.context(format!("{} of {count} records were written", self.output_count()))
     }
 
-    fn outputs(&self) -> u64 {
-        self.outputs.iter().map(|reader| reader.values.len() as u64).sum()
+    fn output_count(&self) -> u64 {
+        self.output_readers.iter().map(|reader| reader.values.len() as u64).sum()
     }
 
     /// Reads new records, checks the account total, and restarts the application if it is not running.
@@ -270,17 +270,17 @@ impl<'a> ExactlyOnceRun<'a> {
             let mut command = self.command(&["move", self.offsets]);
             self.application = Some(ChildProcess::start(command.arg(self.ctx.path("transactions")), &log)?);
         }
-        let written = self.outputs();
-        for reader in &mut self.outputs {
+        let written = self.output_count();
+        for reader in &mut self.output_readers {
             reader.read(&self.cluster)?;
         }
-        if self.outputs() > written {
+        if self.output_count() > written {
             self.exits_since_last_write = 0;
         }
-        if self.accounts.read(&self.cluster)? {
+        if self.accounts_reader.read(&self.cluster)? {
             self.balance_checks += 1;
             self.missing_amount += missing_amount(
-                &self.accounts.values[std::mem::replace(&mut self.counted, self.accounts.values.len())..],
+                &self.accounts_reader.values[std::mem::replace(&mut self.counted, self.accounts_reader.values.len())..],
             )?;
             ensure(self.missing_amount == 0, || {
                 format!("an amount of {} is missing from the accounts", self.missing_amount)
@@ -308,7 +308,7 @@ impl<'a> ExactlyOnceRun<'a> {
     /// Injects a fault into a node, or kills the application.
     fn inject_fault(&mut self, node: Option<i32>, fault: NodeFault) -> Result<(), TestError> {
         let Some(node) = node else { return self.application.take().map_or(Ok(()), ChildProcess::kill) };
-        self.outputs.iter_mut().chain([&mut self.accounts]).for_each(Reader::disconnect);
+        self.output_readers.iter_mut().chain([&mut self.accounts_reader]).for_each(Reader::disconnect);
         self.cluster.inject_fault(node, fault)
     }
 
@@ -321,14 +321,14 @@ impl<'a> ExactlyOnceRun<'a> {
         let log = std::fs::read_to_string(self.ctx.path("transactions"))
             .context("reading the application's transaction log")?;
         let mut history = TransactionHistory { transactions: transactions(&log), ..TransactionHistory::default() };
-        for (partition, mut input) in readers("in").into_iter().enumerate() {
+        for (partition, mut input) in partition_readers("in").into_iter().enumerate() {
             input.read_all(&self.cluster, 0)?;
             history.inputs.insert(format!("out-{partition}"), input.values);
         }
         let count: usize = history.inputs.values().map(Vec::len).sum();
         ensure(count as u64 == sent, || format!("the input has {count} records, but {sent} were sent"))?;
-        let outputs = (0..).zip(&self.outputs).map(|(partition, seen)| ("out", partition, seen));
-        for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts)]) {
+        let outputs = (0..).zip(&self.output_readers).map(|(partition, seen)| ("out", partition, seen));
+        for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts_reader)]) {
             let mut reader = Reader::new(topic, partition);
             reader.ignores_aborts = ignores_aborts;
             // Each input record causes two account changes.
@@ -348,8 +348,8 @@ impl<'a> ExactlyOnceRun<'a> {
 fn transactions(log: &str) -> BTreeMap<String, Transaction> {
     let mut all = BTreeMap::new();
     for (id, word) in log.lines().filter_map(|line| line.split_once(' ')) {
-        let started = Transaction { records: word.parse().unwrap_or(0), outcome: ObservedTxnOutcome::Unknown };
-        all.entry(id.to_owned()).or_insert(started).outcome = match word {
+        let transaction = Transaction { records: word.parse().unwrap_or(0), outcome: ObservedTxnOutcome::Unknown };
+        all.entry(id.to_owned()).or_insert(transaction).outcome = match word {
             "committed" => ObservedTxnOutcome::Committed,
             "aborted" => ObservedTxnOutcome::Aborted,
             _ => ObservedTxnOutcome::Unknown,
@@ -358,7 +358,7 @@ fn transactions(log: &str) -> BTreeMap<String, Transaction> {
     all
 }
 
-fn readers(topic: &'static str) -> Vec<Reader> {
+fn partition_readers(topic: &'static str) -> Vec<Reader> {
     (0..PARTITIONS).map(|partition| Reader::new(topic, partition)).collect()
 }
 

@@ -28,13 +28,13 @@ const NETWORK_FAULTS: [NodeFault; 4] = [
 ];
 
 /// Kills nodes. Checks I1, I5, I6 and I12.
-pub(super) fn kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(context, options, NodeIsolation::Process, &[NodeFault::Kill], 2)
 }
 
 /// Restarts nodes cleanly. Checks I1, I5, I6 and I12. With `--old-binary`, three restarts upgrade the nodes and three more
 /// downgrade them.
-pub(super) fn restarts(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_restarts(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(
         context,
         options,
@@ -50,12 +50,12 @@ pub(super) fn network_partitions(context: &ScenarioContext<'_>, options: &Option
 }
 
 /// Cuts the power, which loses records that are not on disk. Checks I1 and I10.
-pub(super) fn power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(context, options, NodeIsolation::Volume, &POWER_LOSSES, 2)
 }
 
 /// Fails disks, starting with the leader's. Checks I1 and I10.
-pub(super) fn disk_failures(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_disk_failures(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(context, options, NodeIsolation::Volume, &[NodeFault::DiskFailure], 2)
 }
 
@@ -65,8 +65,8 @@ pub(super) fn detects_page_cache_loss(context: &ScenarioContext<'_>, options: &O
     let mut cluster_run =
         ClusterRun::start_load(Cluster::start(context, NodeIsolation::Volume)?, "pagecache", options.seed)?;
     let result = cluster_run.inject_fault(1, NodeFault::ClusterPowerLoss(JournalLost))?;
-    context.report_measurement(&format!("{} of {} acked records lost", result.lost, result.acked_all));
-    ensure(result.lost > 0, || "a full outage lost no records that were only in the page cache".to_owned())
+    context.report_measurement(&format!("{} of {} acked records lost", result.lost_records, result.acks_all_records));
+    ensure(result.lost_records > 0, || "a full outage lost no records that were only in the page cache".to_owned())
 }
 
 /// Injects `faults` in turn, as many times as the options specify, or else `default_count` times.
@@ -104,7 +104,7 @@ impl<'a> ClusterRun<'a> {
         let cast = Cast {
             partitions: 1,
             replicas: 3,
-            non_idempotent: 0,
+            non_idempotent_producers: 0,
             groups: 0,
             topics: false,
             partitions_per_request: 1,
@@ -132,7 +132,7 @@ impl<'a> ClusterRun<'a> {
         let result = self.read_and_check()?;
         ensure_no_anomalies(&result)?;
         self.cluster.stop()?;
-        Ok(result.acked_all)
+        Ok(result.acks_all_records)
     }
 
     fn inject_fault(&mut self, node: i32, fault: NodeFault) -> Result<CheckReport, TestError> {

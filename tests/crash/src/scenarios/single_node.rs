@@ -37,13 +37,13 @@ fn ensure_no_anomalies(stats: &FaultStats) -> Result<(), TestError> {
 
 /// Power losses on ext4 (`EXT4_IOC_SHUTDOWN`), with the node running or suspended, the journal kept or lost, and with
 /// or without partial write-back.
-pub(super) fn power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     native::power_loss_binary()?;
     ensure_no_anomalies(&run_fault_series(context, options, FaultKind::PowerLosses, options.power_losses)?)
 }
 
 /// SIGKILL with full pipelines. The page cache survives, so acks=1 records must survive too.
-pub(super) fn kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     ensure_no_anomalies(&run_fault_series(context, options, FaultKind::Kills, options.kills.unwrap_or(DEFAULT_KILLS))?)
 }
 
@@ -65,10 +65,10 @@ pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Opt
             wrapper,
         };
         match storm.run() {
-            Ok(stats) if stats.lost > 0 => {
+            Ok(stats) if stats.lost_records > 0 => {
                 context.report_measurement(&format!(
                     "detected after {} power losses: {} records lost",
-                    stats.fault_count, stats.lost
+                    stats.fault_count, stats.lost_records
                 ));
                 return Ok(());
             }

@@ -5,7 +5,7 @@ use crate::Options;
 use crate::load::TOPIC;
 use crate::node::Plan;
 use crate::session::{ProduceResult, Session};
-use crate::wire::batch::{base_offset, split, write_crc};
+use crate::wire::batch::{base_offset, split_batches, write_crc};
 use crate::wire::connection::Connection;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
@@ -22,46 +22,46 @@ struct TamperCase {
     name: &'static str,
     change: fn(&mut Vec<Vec<u8>>),
     /// Whether to resend the last batch, like a client that got no response.
-    resend: bool,
+    resends_last_batch: bool,
     expected_anomalies: &'static [AnomalyKind],
 }
 
 const CASES: &[TamperCase] = &[
-    TamperCase { name: "nothing", change: |_| {}, resend: true, expected_anomalies: &[] },
+    TamperCase { name: "nothing", change: |_| {}, resends_last_batch: true, expected_anomalies: &[] },
     TamperCase {
         name: "the last batch is missing",
         change: remove_last,
-        resend: false,
+        resends_last_batch: false,
         expected_anomalies: &[AnomalyKind::LostWrite],
     },
     TamperCase {
         name: "a batch in the middle is missing",
         change: remove_middle,
-        resend: false,
+        resends_last_batch: false,
         expected_anomalies: &[AnomalyKind::LostWrite],
     },
     TamperCase {
         name: "the last batch is duplicated",
         change: duplicate_last,
-        resend: false,
+        resends_last_batch: false,
         expected_anomalies: &[AnomalyKind::Duplicate],
     },
     TamperCase {
         name: "two batches are swapped",
         change: |batches| swap_batches(batches),
-        resend: false,
+        resends_last_batch: false,
         expected_anomalies: &[AnomalyKind::Reordered, AnomalyKind::WrongOffset],
     },
     TamperCase {
         name: "a value has changed",
         change: |batches| corrupt_last(batches),
-        resend: false,
+        resends_last_batch: false,
         expected_anomalies: &[AnomalyKind::UnexpectedRecord],
     },
     TamperCase {
         name: "the producer state is lost",
         change: |batches| clear_producer_ids(batches),
-        resend: true,
+        resends_last_batch: true,
         expected_anomalies: &[AnomalyKind::Duplicate],
     },
 ];
@@ -84,12 +84,12 @@ fn run_case(dir: &Path, tampering: &TamperCase) -> Result<(), TestError> {
     node.kill()?;
     let log = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
     let bytes = std::fs::read(&log).context(log.display())?;
-    let mut batches: Vec<Vec<u8>> = split(&bytes).into_iter().map(<[u8]>::to_vec).collect();
+    let mut batches: Vec<Vec<u8>> = split_batches(&bytes).into_iter().map(<[u8]>::to_vec).collect();
     ensure(batches.len() as u64 == BATCHES, || format!("{} batches in the log", batches.len()))?;
     (tampering.change)(&mut batches);
     std::fs::write(&log, batches.concat()).context(log.display())?;
     let node = plan.start()?;
-    if let Some(last) = last.filter(|_| tampering.resend) {
+    if let Some(last) = last.filter(|_| tampering.resends_last_batch) {
         let response = session.resend(&mut Connection::open(&node.address)?, last)?;
         ensure(matches!(response, ProduceResult::Acked(_)), || {
             format!("unexpected response to the resent batch: {response:?}")

@@ -104,7 +104,7 @@ pub fn write_crc(batch: &mut [u8]) {
 }
 
 /// Splits `bytes` into complete batches, ignoring a partial batch at the end.
-pub fn split(bytes: &[u8]) -> Vec<&[u8]> {
+pub fn split_batches(bytes: &[u8]) -> Vec<&[u8]> {
     let mut batches = Vec::new();
     let mut rest = bytes;
     while rest.len() > BATCH_HEADER_BYTES {
@@ -126,7 +126,7 @@ pub fn base_offset(batch: &[u8]) -> i64 {
 /// Reads the records of all complete batches from offset `from` on, merged into runs. Fails on an invalid CRC.
 pub fn read(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<RecordRun>, TestError> {
     let mut runs: Vec<RecordRun> = Vec::new();
-    for batch in split(bytes) {
+    for batch in split_batches(bytes) {
         for record in records(batch)?.iter().filter(|record| record.offset >= from) {
             join(&mut runs, record.offset, name(record.value, partition, extra_max));
         }
@@ -219,7 +219,7 @@ fn put_varint(bytes: &mut Vec<u8>, value: i64) {
 
 #[cfg(test)]
 mod tests {
-    use super::{NON_IDEMPOTENT, RecordRun, UNKNOWN_PRODUCER, Value, build, read, split, write_crc};
+    use super::{NON_IDEMPOTENT, RecordRun, UNKNOWN_PRODUCER, Value, build, read, split_batches, write_crc};
 
     const FIRST_VALUE: Value = Value { producer: 3, counter: 250 };
 
@@ -229,7 +229,7 @@ mod tests {
         let mut next = build(Value { counter: 254, ..FIRST_VALUE }, 2, 7, 100, NON_IDEMPOTENT);
         next[7] = 4;
         bytes.extend(next);
-        assert_eq!(split(&bytes).len(), 2);
+        assert_eq!(split_batches(&bytes).len(), 2);
         assert_eq!(
             read(&bytes, 0, 7, 100).expect("sound"),
             [RecordRun { offset: 0, first_value: FIRST_VALUE, count: 6 }]

@@ -33,7 +33,7 @@ pub(crate) fn wrap_request<R: Request + Encode>(
     let unwritten = |error| ApiError::new(ErrorCode::InvalidRequest, format!("failed to forward the request: {error}"));
     let sealed = frame::encode_request(R::KEY, version, 0, Some(caller.client_id()), request).map_err(unwritten)?;
     let principal = DefaultPrincipalData {
-        type_: Cow::Borrowed(caller.principal().resource_type),
+        type_: Cow::Borrowed(caller.principal().principal_type),
         name: Cow::Borrowed(caller.principal().name),
         token_authenticated: caller.identity().auth_method == AuthenticationMethod::Token,
         ..DefaultPrincipalData::default()

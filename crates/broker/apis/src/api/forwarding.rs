@@ -93,7 +93,7 @@ where
         let left = deadline.saturating_duration_since(Instant::now());
         let resp = forward(context, caller, version, request, left).await;
         let is_undecided = match &resp {
-            Ok(response) => response.any_error(|code| code == ErrorCode::NotController.code()),
+            Ok(response) => response.has_error_matching(|code| code == ErrorCode::NotController.code()),
             Err(error) => error.code == ErrorCode::NotController,
         };
         if !is_undecided || Instant::now() + ELECTION_BACKOFF >= deadline {

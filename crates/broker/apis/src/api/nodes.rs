@@ -42,7 +42,7 @@ where
     // While the controller is busy, later requests on the connection wait, so that all are processed in order.
     match deciding.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(reply) => reply,
-        Poll::Pending => Reply::BlockingReply(deciding),
+        Poll::Pending => Reply::Blocking(deciding),
     }
 }
 

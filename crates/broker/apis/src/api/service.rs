@@ -16,14 +16,17 @@ use types::Monotonic;
 /// The request service. There is one per event loop.
 pub struct NodeService {
     broker: Arc<Broker>,
-    loop_shared: Rc<EventLoopState>,
+    event_loop_state: Rc<EventLoopState>,
 }
 
 impl NodeService {
     /// Creates the service of one event loop.
     pub fn new(broker: Arc<Broker>) -> Self {
         Self {
-            loop_shared: Rc::new(EventLoopState::new(Arc::clone(&broker.authorization), Arc::clone(&broker.throttle))),
+            event_loop_state: Rc::new(EventLoopState::new(
+                Arc::clone(&broker.authorization),
+                Arc::clone(&broker.throttle),
+            )),
             broker,
         }
     }
@@ -35,8 +38,12 @@ impl Service for NodeService {
     fn create_session(&self, peer: &Peer) -> Session {
         let is_controller =
             self.broker.context.config.listener(&peer.listener).is_some_and(|listener| listener.is_controller);
-        let mut session =
-            Session::new(Arc::clone(&peer.listener), is_controller, peer.remote.ip(), Rc::clone(&self.loop_shared));
+        let mut session = Session::new(
+            Arc::clone(&peer.listener),
+            is_controller,
+            peer.remote.ip(),
+            Rc::clone(&self.event_loop_state),
+        );
         let authentication = &self.broker.authentication;
         if let Some(reason) = authentication.rejection_reason(&peer.listener) {
             session.reject_all(reason.to_owned());
@@ -67,7 +74,7 @@ impl Service for NodeService {
             let mut charge = QuotaUsage {
                 broker: Arc::clone(&self.broker),
                 identity: Arc::clone(cx.session.identity()),
-                mute: cx.throttle.clone(),
+                connection_throttle: cx.throttle.clone(),
                 key,
                 produce_throttle_time: Duration::ZERO,
                 busy_time: self.broker.context.clock.monotonic().since(started),
@@ -110,9 +117,9 @@ fn with_metrics(broker: &Arc<Broker>, key: Option<i16>, started: Monotonic, repl
                 response
             }));
         }
-        Reply::BlockingReply(undecided) => {
+        Reply::Blocking(undecided) => {
             let broker = Arc::clone(broker);
-            return Reply::BlockingReply(Box::pin(async move { with_metrics(&broker, key, started, undecided.await) }));
+            return Reply::Blocking(Box::pin(async move { with_metrics(&broker, key, started, undecided.await) }));
         }
     }
     reply

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// The timeout used when a request's own is zero or negative. Kafka still executes such requests if they move leaders
 /// or replicas.
-const MOVE_TIMEOUT_MS: i32 = 30_000;
+const DEFAULT_MOVE_TIMEOUT_MS: i32 = 30_000;
 
 /// Asks the controller to move leaders or replicas.
 fn forward_move_request<R>(context: &Arc<NodeContext>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
@@ -25,6 +25,6 @@ where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response,
 {
-    let timeout_ms = if timeout_ms > 0 { timeout_ms } else { MOVE_TIMEOUT_MS };
+    let timeout_ms = if timeout_ms > 0 { timeout_ms } else { DEFAULT_MOVE_TIMEOUT_MS };
     crate::api::reply_via_controller(context, caller, timeout_ms, request)
 }

@@ -34,10 +34,10 @@ pub(crate) fn handshake(
     let login = cx.session.sasl().filter(|login| !login.is_authenticated() || login.reauth_deadline.is_some());
     let Some(login) = login else { return caller.reply_now(&response(ErrorCode::IllegalSaslState)) };
     let Some(mechanism) = mechanisms.iter().find(|mechanism| mechanism.name() == request.mechanism) else {
-        let error = caller.encode_delayed(&response(ErrorCode::UnsupportedSaslMechanism));
+        let error_response = caller.encode_delayed(&response(ErrorCode::UnsupportedSaslMechanism));
         let reason =
             format!("the client requested SASL mechanism {}, which is not enabled on this listener", request.mechanism);
-        return close_reply(error, reason);
+        return close_reply(error_response, reason);
     };
     login.exchange = Some(SaslServer::new(*mechanism));
     login.uses_raw_tokens = caller.version() == 0;
@@ -67,12 +67,12 @@ pub(crate) fn authenticate(
         }),
         Err(AuthenticationFailure { message, detail }) => {
             let reason = format!("authentication failed: {}", detail.as_ref().unwrap_or(&message));
-            let error = caller.encode_delayed(&SaslAuthenticateResponse {
+            let error_response = caller.encode_delayed(&SaslAuthenticateResponse {
                 error_code: ErrorCode::SaslAuthenticationFailed.code(),
                 error_message: Some(Cow::Owned(message)),
                 ..SaslAuthenticateResponse::default()
             });
-            close_after_delay(broker, caller, error, reason)
+            close_after_delay(broker, caller, error_response, reason)
         }
     }
 }
@@ -146,19 +146,24 @@ fn complete_authentication(
     Ok(())
 }
 
-/// Closes the connection with `error` after a delay that slows down password guessing (KIP-306). Nothing else is read
+/// Closes the connection with `error_response` after a delay that slows down password guessing (KIP-306). Nothing else is read
 /// in the meantime.
-fn close_after_delay(broker: &Broker, caller: &Caller, error: Option<OutgoingResponse>, reason: String) -> Reply {
+fn close_after_delay(
+    broker: &Broker,
+    caller: &Caller,
+    error_response: Option<OutgoingResponse>,
+    reason: String,
+) -> Reply {
     let (caller, delay) = (caller.clone(), broker.authentication.failure_delay);
-    Reply::BlockingReply(Box::pin(async move {
+    Reply::Blocking(Box::pin(async move {
         let _time_is_over = caller.timers().timeout(delay, std::future::pending::<()>()).await;
-        close_reply(error, reason)
+        close_reply(error_response, reason)
     }))
 }
 
-fn close_reply(error: Option<OutgoingResponse>, reason: String) -> Reply {
-    match error {
-        Some(error) => Reply::RespondAndClose(error, reason),
+fn close_reply(error_response: Option<OutgoingResponse>, reason: String) -> Reply {
+    match error_response {
+        Some(error_response) => Reply::RespondAndClose(error_response, reason),
         None => Reply::Close(reason),
     }
 }

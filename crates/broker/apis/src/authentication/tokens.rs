@@ -19,7 +19,7 @@ const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The rules and keys used to validate tokens.
 #[derive(Debug)]
 pub(super) struct OauthTokenValidator {
-    rules: BearerValidator,
+    validator: BearerValidator,
     source: Source,
     /// The signing keys; `None` until an HTTPS provider has responded.
     keys: Mutex<Option<Arc<KeySet>>>,
@@ -43,7 +43,7 @@ impl OauthTokenValidator {
             found.filter(|value| !value.is_empty())
         };
         let provider = OauthTokenValidator {
-            rules: rules(&value)?,
+            validator: validator_from_config(&value)?,
             source: source(&value)?,
             keys: Mutex::default(),
             may_be_missing_key: AtomicBool::default(),
@@ -108,7 +108,7 @@ impl OauthTokenValidator {
 
     pub(super) fn check(&self, token: &str, now_ms: i64) -> Result<BearerToken, auth::AuthError> {
         let keys = self.keys.lock().clone().ok_or("the OAuth provider's signing keys have not been loaded yet")?;
-        let checked = self.rules.check(token, &keys, now_ms);
+        let checked = self.validator.check(token, &keys, now_ms);
         if checked.is_err() {
             self.may_be_missing_key.store(true, Ordering::Relaxed);
         }
@@ -116,7 +116,7 @@ impl OauthTokenValidator {
     }
 }
 
-fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerValidator, ConfigError> {
+fn validator_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerValidator, ConfigError> {
     let list = value("sasl.oauthbearer.expected.audience").unwrap_or_default();
     let audiences: Vec<String> = config::list_items(list).map(str::to_owned).collect();
     let issuer = value("sasl.oauthbearer.expected.issuer").map(str::to_owned);

@@ -156,7 +156,7 @@ impl EnabledAuditLog {
         let AuditEvent { principal, host, client_id, listener, api, operation, resource, is_allowed, decision_reason } =
             decision;
         let kind =
-            (principal.resource_type, principal.name, host, api, operation, resource.resource_type, resource.name);
+            (principal.principal_type, principal.name, host, api, operation, resource.resource_type, resource.name);
         let kind = self.hasher.hash_one((kind, is_allowed));
         let mut state = self.state.lock();
         if let Some(known) = state.recent_lines.get_mut(&kind) {

@@ -40,7 +40,7 @@ impl Principal {
 impl Principal {
     /// Returns the borrowed form used by the authorizer and by quotas.
     pub(crate) fn as_borrowed(&self) -> authorizer::Principal<'_> {
-        authorizer::Principal { resource_type: &self.principal_type, name: &self.name }
+        authorizer::Principal { principal_type: &self.principal_type, name: &self.name }
     }
 
     /// Creates the principal of an authenticated user.
@@ -89,14 +89,14 @@ pub struct Identity {
 pub struct Caller {
     identity: Arc<Identity>,
     reply_to: ReplyTo,
-    loop_shared: Rc<EventLoopState>,
+    event_loop_state: Rc<EventLoopState>,
     is_node: bool,
     has_next_request: bool,
 }
 
 impl Caller {
-    pub(crate) fn new(identity: Arc<Identity>, reply_to: ReplyTo, loop_shared: Rc<EventLoopState>) -> Self {
-        Self { identity, reply_to, loop_shared, is_node: false, has_next_request: false }
+    pub(crate) fn new(identity: Arc<Identity>, reply_to: ReplyTo, event_loop_state: Rc<EventLoopState>) -> Self {
+        Self { identity, reply_to, event_loop_state, is_node: false, has_next_request: false }
     }
 
     /// Records whether the connection's next request has started to arrive.
@@ -111,7 +111,7 @@ impl Caller {
 
     /// Records a produce to `partition` and predicts whether the next request produces to it too.
     pub(crate) fn predicts_repeat_produce(&self, partition: &Arc<Partition>) -> bool {
-        self.loop_shared.track_repeat_produce(partition) && self.has_next_request
+        self.event_loop_state.track_repeat_produce(partition) && self.has_next_request
     }
 
     /// Returns a caller that represents the node itself, for work that this request triggers but that is not done on
@@ -122,7 +122,7 @@ impl Caller {
 
     /// Returns the caller for a request embedded in this one.
     pub(crate) fn for_embedded_request(&self, identity: Identity, to: ReplyTo) -> Caller {
-        Caller::new(Arc::new(identity), to, Rc::clone(&self.loop_shared))
+        Caller::new(Arc::new(identity), to, Rc::clone(&self.event_loop_state))
     }
 
     /// Returns whether the caller is the node itself rather than a client.
@@ -203,12 +203,12 @@ impl Caller {
 
     /// Returns the event loop's scratch buffers for record validation.
     pub(crate) fn scratch(&self) -> RefMut<'_, Scratch> {
-        self.loop_shared.scratch()
+        self.event_loop_state.scratch()
     }
 
     /// Returns the authorizer used by [`Caller::check`] and related methods.
     pub fn authorization(&self) -> &Arc<Authorization> {
-        self.loop_shared.authorization()
+        self.event_loop_state.authorization()
     }
 
     /// Returns the caller's identity, which outlives the request.
@@ -218,14 +218,14 @@ impl Caller {
 
     /// Returns the event loop's timers for delayed requests.
     pub(crate) fn timers(&self) -> &TimerPool {
-        self.loop_shared.timers()
+        self.event_loop_state.timers()
     }
 }
 
 impl Caller {
     /// Returns the node's client quotas.
     pub(crate) fn throttle(&self) -> &crate::request::throttle::Throttle {
-        &self.loop_shared.throttle
+        &self.event_loop_state.throttle
     }
 }
 

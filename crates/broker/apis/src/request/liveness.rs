@@ -35,9 +35,9 @@ struct ProbeWaiters {
 impl LivenessProbes {
     /// Registers for a probe round that starts after this call. The flag is true if the caller must run the round.
     fn join(&self) -> (oneshot::Receiver<()>, bool) {
-        let (waiter, is_over) = oneshot::channel();
+        let (tx, is_over) = oneshot::channel();
         let mut rounds = self.0.lock();
-        rounds.waiters.push(waiter);
+        rounds.waiters.push(tx);
         (is_over, !std::mem::replace(&mut rounds.is_running, true))
     }
 
@@ -95,14 +95,14 @@ async fn all_brokers_alive(broker: &Broker) -> bool {
         .filter_map(|other| {
             let (host, port) = other.endpoint(&broker.context.inter_broker_listener)?;
             let request = PeerRequest::new(&ApiVersionsRequest::default(), 0, PROBE_TIMEOUT).ok()?;
-            let (tx, reply) = oneshot::channel();
+            let (tx, rx) = oneshot::channel();
             let address = Address { host: host.to_owned(), port };
             broker.context.peers.liveness_probes.send(
                 &address,
                 request,
                 Box::new(|outcome| drop(tx.send(outcome.err()))),
             );
-            Some(reply)
+            Some(rx)
         })
         .collect();
     let mut all_live = true;

@@ -49,11 +49,11 @@ impl ReplyTo {
 
 /// Waits for a reply's response. `None` means that the connection closes; the reason is logged.
 pub(crate) async fn await_response(caller: &Caller, mut reply: Reply) -> Option<OutgoingResponse> {
-    while let Reply::BlockingReply(undecided) = reply {
+    while let Reply::Blocking(undecided) = reply {
         reply = undecided.await;
     }
     match reply {
-        Reply::BlockingReply(_) => unreachable!("the blocking reply was awaited above"),
+        Reply::Blocking(_) => unreachable!("the blocking reply was awaited above"),
         Reply::RespondAndClose(..) => {
             unreachable!("only a failed authentication closes the connection after its response")
         }

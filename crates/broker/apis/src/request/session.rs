@@ -76,7 +76,7 @@ pub struct Session {
     rejection_reason: Option<Box<str>>,
     /// The share group members that fetch on this connection.
     share_members: Option<Box<coordinator_runtime::share_partitions::Connection>>,
-    loop_shared: Rc<EventLoopState>,
+    event_loop_state: Rc<EventLoopState>,
 }
 
 impl Session {
@@ -84,7 +84,7 @@ impl Session {
         listener: Arc<str>,
         is_controller_listener: bool,
         remote: IpAddr,
-        loop_shared: Rc<EventLoopState>,
+        event_loop_state: Rc<EventLoopState>,
     ) -> Self {
         let identity = Identity {
             principal: Principal::ANONYMOUS,
@@ -95,7 +95,7 @@ impl Session {
             listener,
             is_controller_listener,
         };
-        Self { identity: Arc::new(identity), sasl: None, rejection_reason: None, share_members: None, loop_shared }
+        Self { identity: Arc::new(identity), sasl: None, rejection_reason: None, share_members: None, event_loop_state }
     }
 
     /// Requires authentication before any other request is served.
@@ -169,7 +169,7 @@ impl Session {
         if self.identity.client_id != client_id {
             client_id.clone_into(&mut Arc::make_mut(&mut self.identity).client_id);
         }
-        Caller::new(Arc::clone(&self.identity), to, Rc::clone(&self.loop_shared))
+        Caller::new(Arc::clone(&self.identity), to, Rc::clone(&self.event_loop_state))
     }
 }
 

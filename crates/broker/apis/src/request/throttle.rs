@@ -37,7 +37,7 @@ pub fn table(image: &MetadataImage) -> Table {
         let parts = entity.iter().map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
         // An entity type known only to another version matches no client here.
         let Some(parts) = parts.collect::<Option<Entity>>() else { continue };
-        image.quotas_of(entity).for_each(|(name, value)| table.set(&parts, name, value));
+        image.entity_quotas(entity).for_each(|(name, value)| table.set(&parts, name, value));
     }
     table
 }
@@ -97,7 +97,7 @@ impl Throttle {
 pub(crate) struct QuotaUsage {
     pub broker: Arc<Broker>,
     pub(crate) identity: Arc<Identity>,
-    pub mute: ConnectionThrottle,
+    pub connection_throttle: ConnectionThrottle,
     pub key: ApiKey,
     /// The throttle time for the bytes of a Produce request, measured from their arrival.
     pub(crate) produce_throttle_time: Duration,
@@ -113,7 +113,7 @@ impl QuotaUsage {
         let meters = &self.broker.throttle.meters;
         self.produce_throttle_time = meters.lock().record(now, Quota::ProducerByteRate, user, client_id, bytes as f64);
         if !self.produce_throttle_time.is_zero() {
-            self.mute.extend(self.produce_throttle_time);
+            self.connection_throttle.extend(self.produce_throttle_time);
         }
     }
 
@@ -135,7 +135,7 @@ impl QuotaUsage {
                 }
                 response
             })),
-            Reply::BlockingReply(undecided) => Reply::BlockingReply(Box::pin(async move {
+            Reply::Blocking(undecided) => Reply::Blocking(Box::pin(async move {
                 let reply = self.track_busy_time(undecided).await;
                 self.apply_to(reply)
             })),
@@ -181,7 +181,7 @@ impl QuotaUsage {
         }
         self.broker.context.metrics.throttled_requests.add(1);
         if !wait.is_zero() {
-            self.mute.extend(wait);
+            self.connection_throttle.extend(wait);
         }
         if let Some(response) = response {
             response.raise_throttle_time(throttle_time);

@@ -292,12 +292,12 @@ fn send_markers(
     node: NodeId,
     markers: Vec<(MarkerTransaction, WritableTxnMarker<'static>)>,
 ) {
-    let (txn, markers): (Vec<MarkerTransaction>, Vec<_>) = markers.into_iter().unzip();
+    let (transactions, markers): (Vec<MarkerTransaction>, Vec<_>) = markers.into_iter().unzip();
     let requested: Vec<Vec<(Box<str>, i32)>> = markers.iter().map(marker_partitions).collect();
     let result = {
         let coordinators = Arc::downgrade(coordinators);
         move |response: Option<WriteTxnMarkersResponse<'_>>| {
-            report_results(&coordinators, txn, requested, response.as_ref())
+            report_results(&coordinators, transactions, requested, response.as_ref())
         }
     };
     let image = coordinators.context.image();
@@ -326,15 +326,16 @@ fn marker_partitions(marker: &WritableTxnMarker<'_>) -> Vec<(Box<str>, i32)> {
 /// Reports another node's result for each partition. A partition missing from the response counts as failed.
 fn report_results(
     coordinators: &Weak<Coordinators>,
-    txn: Vec<MarkerTransaction>,
+    transactions: Vec<MarkerTransaction>,
     requested: Vec<Vec<(Box<str>, i32)>>,
     response: Option<&WriteTxnMarkersResponse<'_>>,
 ) {
     let Some(coordinators) = coordinators.upgrade() else { return };
-    for (txn, requested) in txn.into_iter().zip(requested) {
+    for (transactions, requested) in transactions.into_iter().zip(requested) {
         let results = response.iter().flat_map(|response| &response.markers);
-        let results =
-            results.filter(|marker| marker.producer_id == txn.transaction.0.0).flat_map(|marker| &marker.topics);
+        let results = results
+            .filter(|marker| marker.producer_id == transactions.transaction.0.0)
+            .flat_map(|marker| &marker.topics);
         let codes: BTreeMap<(&str, i32), i16> = results
             .flat_map(|topic| topic.partitions.iter().map(|one| ((&*topic.name, one.partition_index), one.error_code)))
             .collect();
@@ -342,6 +343,6 @@ fn report_results(
             let code = codes.get(&(&*topic, index)).and_then(|code| ErrorCode::from_code(*code));
             (topic, index, code.unwrap_or(ErrorCode::NetworkException))
         });
-        txn.report(&coordinators, outcome);
+        transactions.report(&coordinators, outcome);
     }
 }

@@ -65,18 +65,18 @@ impl StatePruning {
 
 /// Makes a shard rewrite its state, if its log is long enough.
 fn start_prune(coordinators: &Coordinators, index: i32) -> Option<PendingPrune> {
-    let mut new_prunes = None;
+    let mut prune_offset = None;
     let submitted = coordinators.share_states.submit_if(
         index,
         |partition| Ok(partition.log_end()),
         |states, now, ticket, effects, end| {
-            new_prunes = states.snapshot_all(now, effects).then_some(end);
+            prune_offset = states.snapshot_all(now, effects).then_some(end);
             effects.reply(ticket, Ok(Reply::Done));
         },
         None,
     );
     let write_result = submitted.ok()?;
-    Some(PendingPrune { index, end: new_prunes?, write_result })
+    Some(PendingPrune { index, end: prune_offset?, write_result })
 }
 
 fn delete(coordinators: &Coordinators, prune: &PendingPrune) {

@@ -220,10 +220,10 @@ fn send(
     };
     let outbound =
         PeerRequest::new(&request, VERSION, TIMEOUT).expect("the request should be encodable in this version");
-    let (tx, result) = oneshot::channel();
+    let (tx, rx) = oneshot::channel();
     // The receiver may have been dropped.
     coordinators.context.peers.metrics_queries.send(&address, outbound, Box::new(|outcome| drop(tx.send(outcome))));
-    Some(result)
+    Some(rx)
 }
 
 /// Applies a leader's response. An Apache Kafka leader reports only its end offset, which gives an upper bound on the

@@ -55,7 +55,7 @@ struct Shard {
 struct GroupToSample {
     shard: i32,
     id: Arc<str>,
-    consumption: GroupLagView,
+    lag_view: GroupLagView,
 }
 
 impl GroupLagHistories {
@@ -95,7 +95,7 @@ async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
         load_history(coordinators, shard, now).await;
     }
     let mut entries: Vec<GroupPartitionLag> =
-        due.iter().flat_map(|due| count::consumed_partitions(&due.id, &due.consumption)).collect();
+        due.iter().flat_map(|due| count::consumed_partitions(&due.id, &due.lag_view)).collect();
     count::count(coordinators, &mut entries, false).await;
     let mut counts: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Vec<Count>>> = BTreeMap::new();
     for entry in entries {
@@ -113,8 +113,8 @@ fn last_sample_time(id: &str, now: Timestamp) -> i64 {
     // FNV-1a also spreads names that differ only in their last characters.
     let hash =
         id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-    let entry = (hash % STAGGER_WINDOW_MS.unsigned_abs()).cast_signed();
-    (now.0 - entry).div_euclid(MINUTE_MS) * MINUTE_MS + entry
+    let offset_ms = (hash % STAGGER_WINDOW_MS.unsigned_abs()).cast_signed();
+    (now.0 - offset_ms).div_euclid(MINUTE_MS) * MINUTE_MS + offset_ms
 }
 
 impl State {
@@ -133,10 +133,10 @@ impl State {
                 if due.len() < MAX_GROUPS_PER_ITERATION
                     && last.is_none_or(|last| last.0 < last_sample_time(id, now) || last > now)
                 {
-                    due.extend(groups.lag_view(id).map(|consumption| GroupToSample {
+                    due.extend(groups.lag_view(id).map(|lag_view| GroupToSample {
                         shard: index,
                         id: Arc::clone(id),
-                        consumption,
+                        lag_view,
                     }));
                 }
             }

@@ -71,12 +71,12 @@ impl DeadLetterWriteQueue {
     pub(super) fn add(
         &self,
         coordinators: &Coordinators,
-        held: &Arc<HostedSharePartition>,
+        share_partition: &Arc<HostedSharePartition>,
         range: impl IntoIterator<Item = DeadLetterRange>,
     ) {
         let next_attempt = coordinators.context.clock.monotonic();
         let dead_letter = |range: DeadLetterRange| PendingDeadLetter {
-            share_partition: Arc::clone(held),
+            share_partition: Arc::clone(share_partition),
             range,
             attempts: 0,
             next_attempt,

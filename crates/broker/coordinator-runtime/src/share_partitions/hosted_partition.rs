@@ -165,29 +165,32 @@ impl HostedSharePartition {
 }
 
 /// Reads a share partition's state from the share coordinator and opens it.
-pub(super) async fn load(coordinators: Arc<Coordinators>, held: Arc<HostedSharePartition>) {
-    match read(&coordinators, &held).await {
+pub(super) async fn load(coordinators: Arc<Coordinators>, share_partition: Arc<HostedSharePartition>) {
+    match read(&coordinators, &share_partition).await {
         Ok((state_epoch, share)) => {
-            let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &held.key.group).limits;
+            let limits = coordinators
+                .share_partitions
+                .settings(&coordinators.context.image(), &share_partition.key.group)
+                .limits;
             // The previous leader may not have written these dead-letter records.
             let dying = share.pending_dead_letters(&limits);
-            held.open(state_epoch, share);
-            coordinators.share_partitions.dead_letters.add(&coordinators, &held, dying);
+            share_partition.open(state_epoch, share);
+            coordinators.share_partitions.dead_letters.add(&coordinators, &share_partition, dying);
         }
         Err(error) => {
-            tracing::warn!(share = %held.key, %error, "failed to load share partition state");
-            coordinators.share_partitions.evict(&held, &to_client_error(error));
+            tracing::warn!(share = %share_partition.key, %error, "failed to load share partition state");
+            coordinators.share_partitions.evict(&share_partition, &to_client_error(error));
         }
     }
 }
 
 async fn read(
     coordinators: &Arc<Coordinators>,
-    held: &HostedSharePartition,
+    share_partition: &HostedSharePartition,
 ) -> Result<(i32, SharePartition), ApiError> {
-    let request = ShareStateRequest::Read { leader_epoch: held.epoch.0 };
+    let request = ShareStateRequest::Read { leader_epoch: share_partition.epoch.0 };
     let Reply::Read { state_epoch, start, batches } =
-        persister::send_with_retry(coordinators, &held.key, &request).await?
+        persister::send_with_retry(coordinators, &share_partition.key, &request).await?
     else {
         return Err(persister::unexpected_reply_error());
     };
@@ -195,31 +198,40 @@ async fn read(
         // Persist the start offset immediately. Otherwise a group whose members return later, or to another leader,
         // would start at the log end again and skip the records in between. Kafka persists it with the first
         // acknowledgement.
-        let start = initial_start_offset(coordinators, held)?;
-        let written =
-            StateUpdate { state_epoch, leader_epoch: held.epoch.0, start, complete_count: 0, batches: Vec::new() };
-        persister::send_with_retry(coordinators, &held.key, &ShareStateRequest::Write(written)).await?;
+        let start = initial_start_offset(coordinators, share_partition)?;
+        let written = StateUpdate {
+            state_epoch,
+            leader_epoch: share_partition.epoch.0,
+            start,
+            complete_count: 0,
+            batches: Vec::new(),
+        };
+        persister::send_with_retry(coordinators, &share_partition.key, &ShareStateRequest::Write(written)).await?;
         start
     } else {
         start
     };
     let share = SharePartition::new(start, &batches).map_err(|reason| {
-        let reason = format!("the share coordinator's state for {} is inconsistent: {reason}", held.key);
+        let reason = format!("the share coordinator's state for {} is inconsistent: {reason}", share_partition.key);
         ApiError::new(ErrorCode::UnknownServerError, reason)
     })?;
     Ok((state_epoch, share))
 }
 
 /// Returns the start offset for a group that has not consumed anything (`share.auto.offset.reset`).
-fn initial_start_offset(coordinators: &Coordinators, held: &HostedSharePartition) -> Result<i64, ApiError> {
-    let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &held.key.group);
-    let latest = || held.partition.latest_offset(held.epoch, settings.isolation).map(|found| found.offset);
+fn initial_start_offset(coordinators: &Coordinators, share_partition: &HostedSharePartition) -> Result<i64, ApiError> {
+    let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &share_partition.key.group);
+    let latest =
+        || share_partition.partition.latest_offset(share_partition.epoch, settings.isolation).map(|found| found.offset);
     match settings.reset {
         ShareAutoOffsetReset::Latest => latest(),
-        ShareAutoOffsetReset::Earliest => held.partition.earliest_offset(held.epoch).map(|found| found.offset),
+        ShareAutoOffsetReset::Earliest => {
+            share_partition.partition.earliest_offset(share_partition.epoch).map(|found| found.offset)
+        }
         ShareAutoOffsetReset::ByDuration(ms) => {
             let since = Timestamp(coordinators.context.clock.wall().0.saturating_sub(ms).max(0));
-            let found = held.partition.offset_for_timestamp(since, held.epoch, settings.isolation)?;
+            let found =
+                share_partition.partition.offset_for_timestamp(since, share_partition.epoch, settings.isolation)?;
             found.map_or_else(latest, |found| Ok(found.offset))
         }
     }
@@ -231,28 +243,35 @@ fn initial_start_offset(coordinators: &Coordinators, held: &HostedSharePartition
 /// Returns the error to send to the member. The acknowledgements then have no effect.
 pub async fn persist(
     coordinators: &Arc<Coordinators>,
-    held: &Arc<HostedSharePartition>,
+    share_partition: &Arc<HostedSharePartition>,
     write: Write,
 ) -> Result<(), ApiError> {
-    let written =
-        persister::send_with_retry(coordinators, &held.key, &ShareStateRequest::Write(held.to_state_write(&write)))
-            .await;
-    let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &held.key.group);
+    let written = persister::send_with_retry(
+        coordinators,
+        &share_partition.key,
+        &ShareStateRequest::Write(share_partition.to_state_write(&write)),
+    )
+    .await;
+    let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &share_partition.key.group);
     let now = coordinators.context.clock.monotonic();
     // A share partition closed in the meantime has nothing to complete. With key ordering, a finished record unblocks
     // its key.
-    let _closed = held.with_state(coordinators, |share| {
+    let _closed = share_partition.with_state(coordinators, |share| {
         let is_free = share.complete_write(now, &settings.limits, &write, written.is_ok());
         ((), is_free || settings.preserves_key_order)
     });
     if written.is_ok() {
-        coordinators.share_partitions.dead_letters.add(coordinators, held, write.dead_letters.iter().copied());
+        coordinators.share_partitions.dead_letters.add(
+            coordinators,
+            share_partition,
+            write.dead_letters.iter().copied(),
+        );
     }
     written.map(drop).map_err(|error| {
         let code = error.code;
         let error = to_client_error(error);
         if matches!(code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound) {
-            coordinators.share_partitions.evict(held, &error);
+            coordinators.share_partitions.evict(share_partition, &error);
         }
         error
     })

@@ -262,7 +262,7 @@ impl Partition {
         }
         let end = state.log.log_end();
         // The listener is not notified here: it reads the high watermark after each of its own appends.
-        let mut woken = if state.replica.on_appended(end) { state.wakeups() } else { Vec::new() };
+        let mut woken = if state.replica.on_appended(end) { state.take_ready_waiters() } else { Vec::new() };
         if !state.is_delaying_commit() {
             woken.extend(state.take_follower_waiters());
         }

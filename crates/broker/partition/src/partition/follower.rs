@@ -74,7 +74,8 @@ impl Partition {
         }
         let end = state.log.log_end();
         state.replica.on_appended(end);
-        let woken = if state.replica.on_fetch_response(high_watermark) { state.wakeups() } else { Vec::new() };
+        let woken =
+            if state.replica.on_fetch_response(high_watermark) { state.take_ready_waiters() } else { Vec::new() };
         // Delete the records that the leader has deleted.
         let start = log_start.min(state.replica.high_watermark());
         state.requested_log_start = state.requested_log_start.max(start);

@@ -109,14 +109,14 @@ impl Partition {
         }
         let synced = copy.prepare_sync().and_then(|ticket| {
             partition_log::commit(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
-            to.write_ahead.wait_and_check()?;
+            to.wal.wait_for_commit_and_check()?;
             exchange(&copy)
         });
         let dir = match synced {
             Ok(dir) => dir,
             Err(error) => return Err((LogDirMoveError::Failed(error), Box::new(copy))),
         };
-        copy.take_over_from(&mut state.log, dir, Arc::clone(&to.write_ahead), topic_id);
+        copy.promote_future_replica(&mut state.log, dir, Arc::clone(&to.wal), topic_id);
         let mut old = std::mem::replace(&mut state.log, copy);
         state.future_log_end = None;
         state.commit_queue_status = super::CommitQueueStatus::NotQueued;
@@ -124,7 +124,7 @@ impl Partition {
         let before = state.replica.high_watermark();
         state.replica.on_durable(log_end);
         let mut moved = state.high_watermark_wakeups(before);
-        moved.wakeups.extend(state.take_waiters(super::Event::Durable));
+        moved.waiters.extend(state.take_waiters(super::Event::Durable));
         let retired = (old.release_for_deletion(), old.config().file_delete_delay_ms);
         drop(state);
         moved.notify();

@@ -126,7 +126,7 @@ impl State {
         let has_deleted = self.replica.on_follower_log_start(follower.node, start);
         let mut moved = self.high_watermark_wakeups(before);
         if has_deleted {
-            moved.wakeups.extend(self.take_waiters(Event::Deleted));
+            moved.waiters.extend(self.take_waiters(Event::Deleted));
         }
         moved
     }
@@ -288,7 +288,7 @@ impl Partition {
         self.start_commit_delay(&mut state, waited);
         let is_follower = request.follower.is_some();
         let is_new = (state.replica.high_watermark()..=state.log.log_end()).contains(&request.offset);
-        let is_held = is_follower && is_new && state.is_delaying_commit();
+        let is_delayed = is_follower && is_new && state.is_delaying_commit();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
         let mut outcome = ReadOutcome {
@@ -306,10 +306,10 @@ impl Partition {
             can_join_isr: request.follower.is_some_and(|(follower, ..)| state.replica.can_join_isr(follower.node)),
             preferred_read_replica: None,
         };
-        let read = if diverging.is_some() || is_held { Ok(()) } else { state.read_into(request, &mut outcome) };
+        let read = if diverging.is_some() || is_delayed { Ok(()) } else { state.read_into(request, &mut outcome) };
         drop(state);
         moved.notify();
-        if is_held {
+        if is_delayed {
             self.expire_commit_delay(self.now());
         }
         read.map(|()| outcome)

@@ -31,7 +31,7 @@ fn append_errors_never_reset_idempotent_producer_sequences() {
         current: types::ProducerEpoch(2),
         actual: types::ProducerEpoch(1),
     };
-    let gap = ProducerStateError::OutOfOrder { id: types::ProducerId(7), last_sequence: 5, actual: 9 };
+    let gap = ProducerStateError::OutOfOrderSequence { id: types::ProducerId(7), last_sequence: 5, actual: 9 };
     for error in [damaged(), AppendError::Producer(fenced), AppendError::Producer(gap)] {
         assert_ne!(map_append_error(error).code, ErrorCode::UnknownServerError);
     }
@@ -39,7 +39,7 @@ fn append_errors_never_reset_idempotent_producer_sequences() {
 }
 
 /// Returns the records below offset `end`, as written by the first leader.
-fn records_below(end: i64) -> AwaitedOffset {
+fn awaited_offset(end: i64) -> AwaitedOffset {
     AwaitedOffset { end: Offset(end), epoch: LeaderEpoch(0) }
 }
 
@@ -55,11 +55,11 @@ fn batch_is_acknowledged_only_if_it_survives_leader_change() {
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(
-        partition.is_committed(records_below(1)),
+        partition.is_committed(awaited_offset(1)),
         Ok(true),
         "the record should stay committed after the leader change"
     );
-    for lost in [records_below(2), records_below(3)] {
+    for lost in [awaited_offset(2), awaited_offset(3)] {
         assert_eq!(partition.is_committed(lost).unwrap_err().code, ErrorCode::NotLeaderOrFollower, "{lost:?}");
     }
 }
@@ -109,7 +109,7 @@ fn records_of_failed_sync_never_become_visible() {
     committer.enqueue(Arc::clone(&all[0]) as Arc<dyn Commit>);
     drain_commits(&disk, &committer, &all);
     assert_eq!(all[0].high_watermark(), Offset::ZERO);
-    assert_eq!(all[0].is_committed(records_below(1)).unwrap_err().code, ErrorCode::KafkaStorageError);
+    assert_eq!(all[0].is_committed(awaited_offset(1)).unwrap_err().code, ErrorCode::KafkaStorageError);
     assert_eq!(all[1].append_internal(&batch(), Timestamp(0)).unwrap_err().code, ErrorCode::KafkaStorageError);
 }
 
@@ -126,9 +126,9 @@ fn deleted_records_remain_until_log_start_is_checkpointed() {
     // A crash here would restore the old log start offset, so the new one is not visible yet.
     assert_eq!(all[0].log_start_offset(), Offset::ZERO);
     assert_eq!(all[0].checkpoints().log_start, Offset(1));
-    let retained =
+    let deletion =
         all[0].on_log_start_checkpointed(0, &OffsetCheckpoint(BTreeMap::from([(all[0].tp.clone(), Offset(1))])));
-    assert!(retained.is_none(), "a few deleted bytes should not cause a segment roll");
+    assert!(deletion.is_none(), "a few deleted bytes should not cause a segment roll");
     assert_eq!(all[0].log_start_offset(), Offset(1));
 }
 
@@ -140,8 +140,8 @@ fn maintenance_does_not_roll_segment_for_old_timestamps() {
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let all = [partition(&disk, &committer, 0)];
-    let retained = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
-    let topic = Arc::new(TopicConfig::resolve(&|_| None, &retained).unwrap());
+    let overrides = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
     all[0].reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
     all[0].append_internal(&batch(), Timestamp(0)).unwrap();
     drain_commits(&disk, &committer, &all);
@@ -201,7 +201,7 @@ fn acks_1_records_commit_when_awaited_or_at_lag_bound() {
     append(1);
     assert!(run_group_commit(&disk, &committer));
     append(1);
-    let waits = partition.wait_committed(records_below(4), &Arc::default(), &mut CommitGroup::default());
+    let waits = partition.wait_committed(awaited_offset(4), &Arc::default(), &mut CommitGroup::default());
     assert_eq!(waits, Ok(false));
     append(-1);
     assert!(run_group_commit(&disk, &committer));
@@ -279,7 +279,7 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
     signal.wake_after(all.len());
     for partition in &all {
-        assert_eq!(partition.wait_committed(records_below(1), &signal, &mut group), Ok(false));
+        assert_eq!(partition.wait_committed(awaited_offset(1), &signal, &mut group), Ok(false));
     }
     assert!(!run_group_commit(&disk, &committer));
     drop(group);
@@ -293,7 +293,7 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     });
     committer.finish_commit(group_commit, &|error| panic!("{error}"));
     assert!(notified.as_mut().poll(&mut cx).is_ready());
-    assert!(all.iter().all(|partition| partition.is_committed(records_below(1)) == Ok(true)));
+    assert!(all.iter().all(|partition| partition.is_committed(awaited_offset(1)) == Ok(true)));
 }
 
 #[test]
@@ -379,7 +379,7 @@ fn late_read_of_deleted_topic_does_not_see_recreated_topic() {
     let new = partition(&disk, &committer, 0);
     new.append_internal(&batch(), Timestamp(0)).unwrap();
     let (epoch, isolation) = (LeaderEpoch::NONE, super::Isolation::LogEnd);
-    let results = [
+    let errors = [
         old.read_internal(Offset(0), 1 << 20).err(),
         old.offset_for_timestamp(Timestamp(0), epoch, isolation).err(),
         old.max_timestamp_offset(epoch, isolation).err(),
@@ -388,7 +388,7 @@ fn late_read_of_deleted_topic_does_not_see_recreated_topic() {
         old.epoch_end(epoch, LeaderEpoch(0)).err(),
         old.delete_records(None).err(),
     ];
-    assert_eq!(results.map(|error| error.map(|error| error.code)), [Some(ErrorCode::UnknownTopicOrPartition); 7]);
+    assert_eq!(errors.map(|error| error.map(|error| error.code)), [Some(ErrorCode::UnknownTopicOrPartition); 7]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! log is remote.
 
 use super::{FoundOffset, Partition, State};
-use config::RestoreOrigin;
+use config::RestoreSource;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
 use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringPolicy};
 use types::{ApiError, LeaderEpoch, Offset, Timestamp};
@@ -32,8 +32,8 @@ impl Partition {
 
     /// Returns the deleted topic that this one restores. The published metadata cannot be used for this, because a
     /// partition is served before the metadata lists its topic.
-    pub fn restore_source(&self) -> Option<RestoreOrigin> {
-        self.config.load().remote_log?.restore_origin
+    pub fn restore_source(&self) -> Option<RestoreSource> {
+        self.config.load().remote_log?.restore_source
     }
 
     /// Returns whether tiering was disabled for the topic with deletion of its remote segments requested.
@@ -47,7 +47,7 @@ impl Partition {
     /// Fails on disk errors or corruption.
     pub fn tiering_snapshot(&self) -> Result<Option<(LocalLog, TieringPolicy)>, ReadError> {
         let config = self.config.load();
-        let Some(tiering) = config.remote_log else { return Ok(None) };
+        let Some(remote_log_config) = config.remote_log else { return Ok(None) };
         let mut state = self.lock();
         if !state.replica.is_leader() || state.deleted || state.log.offline().is_some() {
             return Ok(None);
@@ -72,9 +72,9 @@ impl Partition {
             delete_enabled: config.delete,
             retention_ms: config.retention_ms,
             retention_bytes: config.retention_bytes,
-            copy_enabled: tiering.copy_enabled,
-            copy_lag_ms: tiering.copy_lag_ms,
-            copy_lag_bytes: tiering.copy_lag_bytes,
+            copy_enabled: remote_log_config.copy_enabled,
+            copy_lag_ms: remote_log_config.copy_lag_ms,
+            copy_lag_bytes: remote_log_config.copy_lag_bytes,
         };
         Ok(Some((local, policy)))
     }

@@ -156,10 +156,10 @@ pub struct CommitGroup {
 impl CommitGroup {
     /// Adds a partition that is already marked as queued.
     pub(super) fn add(&mut self, partition: &Arc<Partition>) {
-        let home = partition.dir_context.load();
-        if self.committer.as_ref().is_none_or(|committer| !Arc::ptr_eq(committer, &home.committer)) {
+        let dir_context = partition.dir_context.load();
+        if self.committer.as_ref().is_none_or(|committer| !Arc::ptr_eq(committer, &dir_context.committer)) {
             self.request_commit();
-            self.committer = Some(Arc::clone(&home.committer));
+            self.committer = Some(Arc::clone(&dir_context.committer));
         }
         self.members.push(Arc::clone(partition) as Arc<dyn Commit>);
     }

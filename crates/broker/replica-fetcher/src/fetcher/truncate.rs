@@ -24,7 +24,7 @@ const LATEST_TIMESTAMP: i64 = -1;
 /// The ListOffsets timestamps for the leader's first local offset and for the first offset not yet in tiered storage
 /// (KIP-1023).
 const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
+const EARLIEST_PENDING_UPLOAD_TIMESTAMP: i64 = -6;
 
 impl Fetcher {
     /// Truncates the log where it diverges from the leader's. `shared` is the latest common epoch and its end offset on
@@ -79,11 +79,11 @@ impl Fetcher {
         &self,
         key: Key,
         partition: &Partition,
-        requested: FetchPosition,
+        position: FetchPosition,
         start: Offset,
     ) -> bool {
         // Records of the current epoch came from this leader.
-        if requested.last_epoch == requested.leader_epoch || requested.log_start >= start {
+        if position.last_epoch == position.leader_epoch || position.log_start >= start {
             return false;
         }
         // An electable replica has every committed record, and only committed records are deleted.
@@ -126,12 +126,12 @@ impl Fetcher {
             let value = broker_config(&self.deps.context.config, &image, "follower.fetch.last.tiered.offset.enable");
             value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
         };
-        let target = if is_late { EARLIEST_PENDING_UPLOAD } else { EARLIEST_LOCAL_TIMESTAMP };
-        let (log_start, target) =
-            (self.list(partition, EARLIEST_TIMESTAMP).await?, self.list(partition, target).await?);
-        let before = Offset(target.0 - 1);
+        let timestamp = if is_late { EARLIEST_PENDING_UPLOAD_TIMESTAMP } else { EARLIEST_LOCAL_TIMESTAMP };
+        let (log_start, timestamp) =
+            (self.list(partition, EARLIEST_TIMESTAMP).await?, self.list(partition, timestamp).await?);
+        let before = Offset(timestamp.0 - 1);
         for (copied, of_last) in remote_logs.segments_containing(key, before) {
-            if self.epoch_end(partition, of_last).await? < target {
+            if self.epoch_end(partition, of_last).await? < timestamp {
                 continue;
             }
             let end = copied.segment.end();

@@ -93,7 +93,7 @@ fn partitions(
     let partitions = Arc::new(partitions);
     for (at, handle) in handles.iter().enumerate() {
         let partitions = Arc::downgrade(&partitions);
-        handle.on_offline(move |error| {
+        handle.set_on_offline(move |error| {
             let in_dir = partitions.upgrade().map(|partitions| partitions.in_dir(at)).unwrap_or_default();
             in_dir.iter().for_each(|partition| partition.mark_offline(error));
         });
@@ -226,11 +226,11 @@ fn controller_link(
 
 /// The coordinators, which share a thread.
 struct CoordinatorParts {
-    driver: Arc<CoordinatorWaker>,
+    waker: Arc<CoordinatorWaker>,
     groups: Arc<GroupCoordinator>,
     transactions: Arc<TransactionCoordinator>,
     share_states: Arc<ShareCoordinator>,
-    shares: Arc<SharePartitionManager>,
+    share_partitions: Arc<SharePartitionManager>,
 }
 
 impl CoordinatorParts {
@@ -239,7 +239,7 @@ impl CoordinatorParts {
         Arc::new(Coordinators {
             context: Arc::clone(&manager.context),
             replica_manager: Arc::clone(manager),
-            waker: self.driver,
+            waker: self.waker,
             groups: self.groups,
             group_protocols: group_protocols(&manager.context.config),
             lag_histories: GroupLagHistories::default(),
@@ -248,7 +248,7 @@ impl CoordinatorParts {
             producer_ids: ProducerIds::default(),
             share_states: self.share_states,
             share_pruning: StatePruning::default(),
-            share_partitions: self.shares,
+            share_partitions: self.share_partitions,
             authorize_dead_letters: Box::new(move |action| authorization.authorize_deferred("DeadLetterQueue", action)),
         })
     }
@@ -260,16 +260,22 @@ impl CoordinatorParts {
         metrics: &Arc<Metrics>,
         rng: &mut SeededRng,
     ) -> CoordinatorParts {
-        let driver = Arc::new(CoordinatorWaker::default());
+        let waker = Arc::new(CoordinatorWaker::default());
         let parts = || (Arc::clone(clock), Arc::clone(partitions), Arc::clone(metrics));
         let ((clock, partitions, metrics), rng) = (parts(), SeededRng::new(rng.next_u64()));
         let settings = group_settings(config);
-        let groups = GroupCoordinator::new_group_coordinator(clock, partitions, metrics, settings, rng, &driver);
+        let groups = GroupCoordinator::new_group_coordinator(clock, partitions, metrics, settings, rng, &waker);
         let ((clock, partitions, metrics), settings) = (parts(), transaction_settings(config));
-        let transactions = TransactionCoordinator::new_txn_coordinator(clock, partitions, metrics, settings, &driver);
+        let transactions = TransactionCoordinator::new_txn_coordinator(clock, partitions, metrics, settings, &waker);
         let ((clock, partitions, metrics), settings) = (parts(), share_settings(config));
-        let share_states = ShareCoordinator::new_share_coordinator(clock, partitions, metrics, settings, &driver);
-        CoordinatorParts { driver, groups, transactions, share_states, shares: SharePartitionManager::new(config) }
+        let share_states = ShareCoordinator::new_share_coordinator(clock, partitions, metrics, settings, &waker);
+        CoordinatorParts {
+            waker,
+            groups,
+            transactions,
+            share_states,
+            share_partitions: SharePartitionManager::new(config),
+        }
     }
 }
 
@@ -282,9 +288,9 @@ fn quorum_dependencies(
 ) -> QuorumDependencies {
     let metadata_dir = handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
     let metadata_dir = metadata_dir.expect("the metadata directory should be one of the node's log directories");
-    let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.write_ahead));
+    let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.wal));
     let (peers, voter_change_peers) = (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarding));
-    QuorumDependencies { committer, write_ahead: wal, clock: Arc::clone(clock), peers, voter_change_peers }
+    QuorumDependencies { committer, wal: wal, clock: Arc::clone(clock), peers, voter_change_peers }
 }
 
 /// Creates the connections to the other nodes. Handling a response for replicas, markers or shares can wait for a disk,

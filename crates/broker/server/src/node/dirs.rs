@@ -61,7 +61,7 @@ impl Dirs {
         let mut handles = Vec::new();
         for (at, (path, opened)) in paths.iter().zip(opened).enumerate() {
             let handle = |dir: LogDir, rng: &mut SeededRng| {
-                let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.write_ahead_bytes);
+                let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.wal_area_bytes);
                 let wal = WriteAheadLog::with_area_bytes(disk, dir.path(), rng, area_bytes);
                 LogDirHandle::new(dir, Arc::clone(&environment.clock), wal, config.disk_reserve_bytes)
             };
@@ -71,14 +71,14 @@ impl Dirs {
                     let handle = handle(dir, rng);
                     match readied {
                         Ok(()) => dirs.add_log_dir(config, at, &handle, &state),
-                        Err(error) => handle.fail_at_start(&error),
+                        Err(error) => handle.mark_offline_at_startup(&error),
                     }
                     handle
                 }
                 Err(error) => {
                     let disk = Arc::clone(&environment.disk);
                     let handle = handle(LogDir::offline_placeholder(disk, path, &dirs.cluster_id, config.node_id), rng);
-                    handle.fail_at_start(&error);
+                    handle.mark_offline_at_startup(&error);
                     handle
                 }
             });

@@ -28,7 +28,7 @@ pub struct Environment {
     /// The seed for all of the node's randomness.
     pub seed: u64,
     /// The size in bytes of each half of a log directory's write-ahead file.
-    pub write_ahead_bytes: u64,
+    pub wal_area_bytes: u64,
     /// The safety checks to skip. None are skipped except in negative-control tests.
     pub disabled_checks: DisabledSafetyChecks,
     /// Returns the process's free memory to the operating system. If `all` is true, memory freed by the calling thread
@@ -101,7 +101,7 @@ impl Environment {
             tiered_storage: None,
             workers: Arc::new(Threads),
             seed,
-            write_ahead_bytes: partition_log::AREA_BYTES,
+            wal_area_bytes: partition_log::AREA_BYTES,
             disabled_checks: DisabledSafetyChecks::default(),
             release_memory: |_| {},
         }

@@ -83,7 +83,7 @@ impl HousekeepingState {
             (self.broker.context.release_memory)(false);
         }
         if self.wal_retire_interval.is_due(now) {
-            let filled = self.broker.replica_manager.log_dirs.iter().filter(|handle| !handle.write_ahead.is_empty());
+            let filled = self.broker.replica_manager.log_dirs.iter().filter(|handle| !handle.wal.is_empty());
             filled.for_each(|handle| handle.flusher.request_wal_reclaim());
         }
         if self.retention.is_due(now) {
@@ -105,7 +105,7 @@ impl HousekeepingState {
         {
             if let Err(error) = checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK) {
                 tracing::error!(%error, "failed to write the high watermark checkpoint");
-                handle.fail(&error);
+                handle.report_failure(&error);
             }
         }
     }

@@ -6,6 +6,9 @@
 //! - `STARTING` to `SERVING`: a heartbeat response reports that the broker is unfenced.
 //! - `SERVING` to `CONTROLLED_SHUTDOWN`: controlled shutdown starts.
 //! - `CONTROLLED_SHUTDOWN` to `SHUTDOWN_APPROVED`: a heartbeat response allows the broker to shut down.
+//!
+//! Invariant: no heartbeat is sent after `SHUTDOWN_APPROVED`, because an Apache Kafka controller would unfence the
+//! broker again.
 
 mod controller_registrar;
 mod registration_deadlines;

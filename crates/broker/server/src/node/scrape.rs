@@ -103,9 +103,10 @@ fn write_node_metrics(broker: &Broker, image: &MetadataImage, out: &mut Promethe
     let is_active = replicas.active_controller.get() == 1;
     let brokers = image.brokers().filter(|broker| !broker.is_fenced()).count();
     out.write("kafka_brokers", is_active.then_some(([], brokers)));
-    let local =
-        image.broker(broker.context.node_id).and_then(|local| local.endpoint(&broker.context.inter_broker_listener));
-    let address = local.map(|(host, port)| format!("{host}:{port}"));
+    let this_broker = image
+        .broker(broker.context.node_id)
+        .and_then(|this_broker| this_broker.endpoint(&broker.context.inter_broker_listener));
+    let address = this_broker.map(|(host, port)| format!("{host}:{port}"));
     out.write("kafka_broker_info", address.iter().map(|address| ([address as _, &broker.context.node_id as _], 1)));
     for (name, gauge) in [
         ("kafka_controller_kafkacontroller_activecontrollercount", &replicas.active_controller),

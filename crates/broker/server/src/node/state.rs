@@ -18,7 +18,7 @@ impl Node {
         let broker = &*self.broker;
         let mut lines = vec![summarize_node(broker)];
         lines.extend(
-            self.bound_addr.iter().map(|(name, address): &(String, SocketAddr)| format!("listener {name}: {address}")),
+            self.bound_addrs.iter().map(|(name, address): &(String, SocketAddr)| format!("listener {name}: {address}")),
         );
         lines.push(requests(broker));
         lines.push(partitions(broker));

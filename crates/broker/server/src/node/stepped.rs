@@ -140,11 +140,11 @@ impl SteppedNode {
 
     fn connect_to_listener(&mut self, listener: usize, remote: SocketAddr) -> SteppedConnection {
         self.connections += 1;
-        let (listener, local) = &self.addresses[listener];
+        let (listener, local_addr) = &self.addresses[listener];
         let peer = Peer {
             id: self.connections,
             remote,
-            local: *local,
+            local: *local_addr,
             listener: Arc::from(listener.name.as_str()),
             certificate: None,
         };
@@ -209,9 +209,10 @@ impl SteppedNode {
     pub fn is_registered(&self) -> bool {
         let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
         let Registration { broker, controller } = &self.registration;
-        image.broker(node).map(|known| known.record.incarnation_id) == broker.as_ref().map(|local| local.incarnation_id)
+        image.broker(node).map(|known| known.record.incarnation_id)
+            == broker.as_ref().map(|registration| registration.incarnation_id)
             && image.controller(node).map(|known| known.incarnation_id)
-                == controller.as_ref().map(|local| local.incarnation_id)
+                == controller.as_ref().map(|registration| registration.incarnation_id)
     }
 
     /// Starts a controlled shutdown by asking the controller to move this node's leaderships. The node keeps serving
@@ -286,7 +287,7 @@ impl SteppedNode {
         self.housekeeping.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall());
         remove_deleted_files(&self.broker, &|| true);
         self.broker.replica_manager.log_dirs.iter().enumerate().for_each(|(at, handle)| {
-            handle.flusher.step(|requests| flush::run_flush(&self.broker.replica_manager, at, requests))
+            handle.flusher.step(|tasks| flush::run_flush(&self.broker.replica_manager, at, tasks))
         });
     }
 

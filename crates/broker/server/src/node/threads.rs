@@ -119,7 +119,7 @@ impl Node {
             self.flushers.push(self.spawn_critical(format!("flusher-{at}"), move |broker| {
                 broker.replica_manager.log_dirs[at]
                     .flusher
-                    .run(|requests| flush::run_flush(&broker.replica_manager, at, requests));
+                    .run(|tasks| flush::run_flush(&broker.replica_manager, at, tasks));
             })?);
         }
         Ok(())
@@ -319,7 +319,7 @@ impl Node {
             if is_due {
                 next_check = now.plus(backoff);
             }
-            is_due && broker.replica_manager.partitions.may_be_compacted()
+            is_due && broker.replica_manager.partitions.may_have_compacted_topics()
         };
         self.on_demand_threads.push(Arc::new(OnDemandThread::new(format!("cleaner-{at}"), has_compacted, body)));
     }

@@ -63,7 +63,7 @@ pub(crate) fn security(protocol: &str, mechanism: &str, user: &str, password: &s
     ClientSecurity::read(&value).expect("the security configs should be valid").expect("TLS or SASL should be enabled")
 }
 
-pub(crate) fn options(security: Arc<ClientSecurity>) -> ClientOptions {
+pub(crate) fn client_options(security: Arc<ClientSecurity>) -> ClientOptions {
     let channel = ChannelOptions { security: Some(security), ..ChannelOptions::default() };
     ClientOptions { channel, ..ClientOptions::default() }
 }
@@ -90,7 +90,7 @@ async fn scram_user(client: &Client, name: &str, password: &str) {
 async fn nodes_and_clients_authenticate_over_tls() {
     let mut cluster = Cluster::start_with("login-tls", 3, 3, SASL_SSL_CONFIGS);
     cluster.wait_ready().await;
-    let alice = options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
+    let alice = client_options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
     let bootstrap = cluster.bootstrap();
     let connect = Client::connect(&bootstrap, alice);
     let client = tokio::time::timeout(TIMEOUT, connect)
@@ -107,7 +107,7 @@ async fn nodes_and_clients_authenticate_over_tls() {
 
     // A user created through one node can authenticate on all nodes.
     scram_user(&client, "bob", "bob-secret").await;
-    let bob = options(security("SASL_SSL", "SCRAM-SHA-256", "bob", "bob-secret"));
+    let bob = client_options(security("SASL_SSL", "SCRAM-SHA-256", "bob", "bob-secret"));
     let client = Client::connect(&cluster.bootstrap(), bob).await.expect("bob should authenticate");
     for node in [2, 3] {
         super::nodes::wait_until("bob can authenticate on the node", async || {
@@ -257,7 +257,7 @@ async fn kafka_4_4_0_deleted_user_stays_until_reauthentication() {
         &[SASL_PLAINTEXT_CONFIGS, &[("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256")]].concat(),
     );
     cluster.wait_ready().await;
-    let admin = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let admin = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let admin = Client::connect(&cluster.bootstrap(), admin).await.expect("alice should authenticate");
     scram_user(&admin, "bob", "bob-secret").await;
     let bob = Credentials::Password { user: "bob".into(), password: Secret::new("bob-secret"), is_token: false };

@@ -1,6 +1,6 @@
 //! Dead-letter topics of share groups (KIP-1191) on a secured node.
 
-use super::authentication::{SASL_SSL_CONFIGS, options, security};
+use super::authentication::{SASL_SSL_CONFIGS, client_options, security};
 use super::nodes::{Cluster, Quorum, SINGLE_NODE_CONFIGS, wait_until};
 use super::share_groups::{member, reset_to_earliest};
 use crate::{TIMEOUT, consume, create, produce, set_config};
@@ -13,7 +13,7 @@ const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
 const COPY_RECORD_CONFIG: &str = "errors.deadletterqueue.copy.record.enable";
 
 async fn connect_as(cluster: &Cluster, user: &str) -> Client {
-    let options = options(security("SASL_SSL", "PLAIN", user, &format!("{user}-secret")));
+    let options = client_options(security("SASL_SSL", "PLAIN", user, &format!("{user}-secret")));
     Client::connect(&cluster.bootstrap(), options).await.expect("the user should authenticate")
 }
 

@@ -23,14 +23,14 @@ type BlockGuard = mpsc::SyncSender<Infallible>;
 struct HangingSyncDisk {
     disk: RealDisk,
     /// The name of the thread whose next sync will hang, and the channel that notifies the test.
-    armed: Mutex<Option<(&'static str, oneshot::Sender<BlockGuard>)>>,
+    pending_hang: Mutex<Option<(&'static str, oneshot::Sender<BlockGuard>)>>,
 }
 
 impl HangingSyncDisk {
     /// Makes a thread's next sync hang. The future completes once the sync is blocked.
     fn hang_next_sync(&self, thread: &'static str) -> impl Future<Output = BlockGuard> + use<> {
         let (test, hangs) = oneshot::channel();
-        *self.armed.lock() = Some((thread, test));
+        *self.pending_hang.lock() = Some((thread, test));
         async {
             tokio::time::timeout(TIMEOUT, hangs)
                 .await
@@ -48,7 +48,7 @@ impl DiskWrapper for HangingSyncDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let is_target =
             |name| path.ends_with(raft_runtime::METADATA_DIR) && std::thread::current().name() == Some(name);
-        let armed = self.armed.lock().take_if(|(name, _)| is_target(*name));
+        let armed = self.pending_hang.lock().take_if(|(name, _)| is_target(*name));
         if let Some((_, test)) = armed {
             let (guard, ended) = mpsc::sync_channel(0);
             test.send(guard).expect("the test should be waiting for the guard");
@@ -111,9 +111,9 @@ async fn persisting_a_vote_does_not_block_event_loops() {
     for _ in 0..=std::thread::available_parallelism().expect("the number of cores should be available").get() {
         let channel =
             Channel::connect(&address, options.clone()).await.expect("the event loop should respond to ApiVersions");
-        let rejected =
+        let response =
             channel.send(&BrokerHeartbeatRequest::default(), 1).await.expect("the request should get a response");
-        assert_eq!(rejected.decode().expect("the response should decode").error_code, ErrorCode::NotController.code());
+        assert_eq!(response.decode().expect("the response should decode").error_code, ErrorCode::NotController.code());
         waiting.push((channel.start(&fetch, 17, TIMEOUT).await.expect("the request should be sent"), channel));
     }
     drop(guard);

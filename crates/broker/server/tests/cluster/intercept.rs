@@ -2,8 +2,8 @@
 
 use super::nodes::Cluster;
 use network::{
-    Address, PeerError, PeerExited, PeerRequest, PeerTransport, ResponseBody, ResponseCallback, SocketPeerTransport,
-    WatchGuard,
+    Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseBody, ResponseCallback,
+    SocketPeerTransport, WatchGuard,
 };
 use parking_lot::Mutex;
 use protocol::ApiKey;
@@ -108,7 +108,7 @@ impl PeerTransport for InterceptingPeers {
         self.sockets.send(to, request, Box::new(pass));
     }
 
-    fn watch(&self, address: &Address, on_refused: PeerExited) -> WatchGuard {
+    fn watch(&self, address: &Address, on_refused: PeerExitCallback) -> WatchGuard {
         self.sockets.watch(address, on_refused)
     }
 }

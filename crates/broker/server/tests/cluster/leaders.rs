@@ -1,6 +1,6 @@
 //! Leader and replica changes: elections, throttled reassignments, and how they appear to clients and in metrics.
 
-use super::authentication::{USERS, options, security};
+use super::authentication::{USERS, client_options, security};
 use super::nodes::{Cluster, wait_until};
 use crate::{consume, produce};
 use client::{
@@ -250,7 +250,7 @@ async fn follower_respects_its_throttle_until_removed() {
 async fn replication_and_leader_hints_use_the_correct_listener() {
     let cluster = Cluster::start_with("two-listeners", 3, 1, &TWO_LISTENERS);
     cluster.wait_ready().await;
-    let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let outside = Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate");
     let inside = Client::connect(&cluster.inter_broker_addresses(), ClientOptions::default())
         .await

@@ -21,9 +21,9 @@ static GUARD_SENDER: OnceLock<tokio::sync::mpsc::Sender<BlockGuard>> = OnceLock:
 
 /// Replaces the memory release hook: sends the test a guard and blocks until it is dropped.
 fn block_publisher(_: bool) {
-    let Some(guards) = GUARD_SENDER.get() else { return };
+    let Some(guard_tx) = GUARD_SENDER.get() else { return };
     let (guard, ended) = mpsc::sync_channel(0);
-    if guards.try_send(guard).is_ok() {
+    if guard_tx.try_send(guard).is_ok() {
         let Err(mpsc::RecvError) = ended.recv();
     }
 }
@@ -55,10 +55,10 @@ async fn i13_new_coordinator_writes_markers_to_unpublished_topic() {
     let client = client(&cluster).await;
     create_topic(&client, STATES, 1, &[3, 2]).await;
     create_topic(&client, "old", 1, &[1]).await;
-    let (sender, mut guards) = tokio::sync::mpsc::channel(1);
+    let (sender, mut guard_rx) = tokio::sync::mpsc::channel(1);
     GUARD_SENDER.set(sender).expect("only this test should set the guard sender");
     create_topic(&client, "first-hold", MANY_PARTITIONS, &[2]).await;
-    let first_guard = guards.recv().await;
+    let first_guard = guard_rx.recv().await;
 
     create_topic(&client, "new", 1, &[1]).await;
     create_topic(&client, "second-hold", MANY_PARTITIONS, &[2]).await;
@@ -83,7 +83,7 @@ async fn i13_new_coordinator_writes_markers_to_unpublished_topic() {
     wait_until("node 2 has fetched the metadata change", async || admin.describe_quorum().await.is_ok_and(has_all))
         .await;
     drop(first_guard);
-    let second_guard = guards.recv().await;
+    let second_guard = guard_rx.recv().await;
 
     producer.commit().await.expect("the transaction should commit");
     assert_eq!(read(&client, Isolation::ReadCommitted, "old", 0, 1).await, [7]);

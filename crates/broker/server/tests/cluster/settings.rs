@@ -1,6 +1,6 @@
 //! Dynamic broker configuration (KIP-226).
 
-use super::authentication::{SASL_SSL_CONFIGS, USERS, options, security};
+use super::authentication::{SASL_SSL_CONFIGS, USERS, client_options, security};
 use super::nodes::{Cluster, wait_until};
 use client::{Admin, Client, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
@@ -19,9 +19,10 @@ async fn new_connections_use_dynamic_security_configs() {
     let mut cluster = Cluster::start_with("settings", 1, 1, SASL_SSL_CONFIGS);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap();
-    let connect =
-        async |user: &str| Client::connect(&bootstrap, options(security("SASL_SSL", "PLAIN", user, "s3cret"))).await;
-    let alice = options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
+    let connect = async |user: &str| {
+        Client::connect(&bootstrap, client_options(security("SASL_SSL", "PLAIN", user, "s3cret"))).await
+    };
+    let alice = client_options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
     let admin = Admin::new(Client::connect(&bootstrap, alice).await.expect("alice should authenticate"));
     assert!(connect("carol").await.is_err());
 
@@ -69,12 +70,14 @@ async fn cordoned_log_dir_accepts_records_but_no_new_partitions() {
     let topic = |name: &str| NewTopic { name: name.to_owned(), ..NewTopic::default() };
     admin.create_topic(&topic("t"), false).await.expect("the topic should be created");
     let create_error = async || admin.create_topic(&topic("u"), true).await.err().map(|error| error.code());
-    let rejected = Some(Some(ErrorCode::InvalidReplicationFactor));
+    let expected_error = Some(Some(ErrorCode::InvalidReplicationFactor));
 
     assert_eq!(alter(&admin, "cordoned.log.dirs", Some("*")).await, Ok(()));
-    wait_until("the controller knows that the log directory is cordoned", async || create_error().await == rejected)
-        .await;
-    assert_eq!(admin.create_partitions("t", 2, false).await.err().map(|error| error.code()), rejected);
+    wait_until("the controller knows that the log directory is cordoned", async || {
+        create_error().await == expected_error
+    })
+    .await;
+    assert_eq!(admin.create_partitions("t", 2, false).await.err().map(|error| error.code()), expected_error);
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
         .await
         .expect("the producer should be created");

@@ -99,7 +99,7 @@ async fn members_share_a_partition_and_leaving_releases_records() {
     produce(&producer, "t", 0..20).await;
     let (mut one, mut other) = (member(&client, "workers"), member(&client, "workers"));
     one.set_max_records(5);
-    let held: usize = loop {
+    let acquired: usize = loop {
         let polled = tokio::time::timeout(TIMEOUT, one.poll())
             .await
             .expect("the poll should not time out")
@@ -108,7 +108,7 @@ async fn members_share_a_partition_and_leaving_releases_records() {
             break polled.len();
         }
     };
-    assert_eq!(held, 1);
+    assert_eq!(acquired, 1);
     let mut received = consume_shared(&mut other, 15, false).await;
     // Leave without acknowledging the five acquired records.
     one.leave().await.expect("the member should leave the group");

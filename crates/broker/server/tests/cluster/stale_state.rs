@@ -199,8 +199,11 @@ async fn liveness_probes_do_not_use_controller_security_settings() {
         Client::connect(&brokers[2], ClientOptions::default()).await.expect("the client should connect to node 3");
     wait_until("node 3 lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3))
         .await;
-    let sent = peers.destinations();
-    assert!(!sent.is_empty() && brokers.iter().all(|broker| !sent.contains(broker)), "{sent:?}");
+    let destinations = peers.destinations();
+    assert!(
+        !destinations.is_empty() && brokers.iter().all(|broker| !destinations.contains(broker)),
+        "{destinations:?}"
+    );
 }
 
 /// Regression test: a heartbeat stuck on a frozen controller caused a healthy broker to lose its session with the next
@@ -221,10 +224,10 @@ async fn request_to_frozen_controller_is_retried_on_its_successor() {
     let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
     let channel = client.any_channel().await.expect("the connection should open");
-    let sent = channel.start(&request, 7, crate::TIMEOUT).await.expect("the request should be sent");
+    let pending = channel.start(&request, 7, crate::TIMEOUT).await.expect("the request should be sent");
     let _dropped_request = unanswered.recv().await;
     cluster.kill(active).await;
-    let frame = sent.response().await.expect("the request should get a response");
+    let frame = pending.response().await.expect("the request should get a response");
     assert_eq!(frame.decode().expect("the CreateTopics response should decode").topics[0].error_code, 0);
 }
 

@@ -511,8 +511,8 @@ async fn tables_join_on_a_foreign_key() {
     let define = |builder: &StreamsBuilder| {
         let lines = builder.stream::<String, String>("lines");
         let words = lines.group_by(|_, word| word.clone()).count("words");
-        let letters = lines.group_by(|_, word| word[..1].to_owned()).count("letters");
-        let joined = words.join_foreign_key(&letters, |word, _| word[..1].to_owned(), |one, other| one + other);
+        let by_initial = lines.group_by(|_, word| word[..1].to_owned()).count("letters");
+        let joined = words.join_foreign_key(&by_initial, |word, _| word[..1].to_owned(), |one, other| one + other);
         joined.to_stream().filter(|_, sum| sum.is_some()).to("sums");
     };
     write(&client, 1).await;
@@ -564,8 +564,8 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
     create_topic(&client, "copies").await;
     let define = |builder: &StreamsBuilder| {
         let lines = builder.stream::<String, String>("lines").select_key(|_, _| "all".to_owned());
-        let letters = lines.group_by_key().aggregate(|| 0_i64, |_, word, sum| sum + word.len() as i64, "letters");
-        letters.to_stream().to("counts-of-words");
+        let total_lengths = lines.group_by_key().aggregate(|| 0_i64, |_, word, sum| sum + word.len() as i64, "letters");
+        total_lengths.to_stream().to("counts-of-words");
         let copy = |_: Option<&String>, word: &String| match word.as_str() {
             "panic" => panic!("intentional panic"),
             "large" => word.repeat(400_000),
@@ -594,22 +594,22 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
         .expect("the application should stop cleanly");
     assert_eq!(reported["all"], [2, 4, 6, 9, 11, 13], "only the lengths of the other words should be summed");
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
-    let (mut dead, mut letters) = (Consumer::new(client, options), Vec::new());
+    let (mut dead, mut total_lengths) = (Consumer::new(client, options), Vec::new());
     dead.assign("words-dead", 0, Start::Earliest).await.expect("the dead-letter topic should exist");
-    while letters.len() < 2 {
+    while total_lengths.len() < 2 {
         for records in tokio::time::timeout(TIMEOUT, dead.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed")
         {
             let take = &mut |record: &record::RecordView<'_>| {
-                letters.push(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned());
+                total_lengths.push(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned());
                 ControlFlow::Continue(())
             };
             records.for_each(take).expect("the records should decode");
         }
     }
-    assert_eq!(letters, ["panic", "large"]);
+    assert_eq!(total_lengths, ["panic", "large"]);
 }
 
 /// An aborted transaction moves the read position past the committed offset. Purging up to the position made the next

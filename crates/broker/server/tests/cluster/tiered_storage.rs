@@ -261,16 +261,16 @@ async fn retention_and_disabling_tiering_delete_all_remote_objects() {
 
 #[tokio::test]
 async fn deleted_topic_is_restored_with_its_uploaded_segments() {
-    undelete(1).await;
+    delete_and_restore_topic(1).await;
 }
 
 #[tokio::test]
 async fn deleted_topic_is_restored_with_three_replicas() {
-    undelete(3).await;
+    delete_and_restore_topic(3).await;
 }
 
 /// Deletes and restores a topic whose records span two leader epochs. The first leader is killed during the restore.
-async fn undelete(nodes: i32) {
+async fn delete_and_restore_topic(nodes: i32) {
     let store = TempDir::new("tiers-undelete");
     let mut configs = configs(&store);
     configs

@@ -1,7 +1,7 @@
 //! Delegation tokens in a cluster. A token created on one node is valid on all, and grants only its owner's
 //! permissions.
 
-use super::authentication::{options, scram_login, security};
+use super::authentication::{client_options, scram_login, security};
 use super::nodes::{Cluster, wait_until};
 use auth::{Credentials, Secret};
 use authorizer::{Operation, ResourceType};
@@ -69,7 +69,7 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
     let cluster = Cluster::start_with("tokens", 3, 3, SASL_CONFIGS);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap();
-    let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let alice = Client::connect(&bootstrap, alice).await.expect("alice should authenticate");
     // Two of the three nodes must forward the request with alice's principal.
     let mut tokens = Vec::new();
@@ -81,7 +81,8 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
     let (id, secret, hmac) = &tokens[0];
     let mut client = None;
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
-        let connect = async || Client::connect(&bootstrap, options(token_credentials(mechanism, id, secret))).await;
+        let connect =
+            async || Client::connect(&bootstrap, client_options(token_credentials(mechanism, id, secret))).await;
         wait_until("the token is accepted", async || connect().await.is_ok()).await;
         client = connect().await.ok();
     }
@@ -91,11 +92,12 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
         assert_eq!(create(&client, node).await.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
     }
     for (id, secret) in [(&**id, "guess"), ("unknown", &**secret), (&*tokens[1].0, &**secret)] {
-        let bad_login = Client::connect(&bootstrap, options(token_credentials("SCRAM-SHA-256", id, secret))).await;
+        let bad_login =
+            Client::connect(&bootstrap, client_options(token_credentials("SCRAM-SHA-256", id, secret))).await;
         assert!(bad_login.is_err(), "{id} with {secret}");
     }
     // The token is not valid as an ordinary user name and password.
-    let as_user = options(security("SASL_PLAINTEXT", "SCRAM-SHA-256", id, secret));
+    let as_user = client_options(security("SASL_PLAINTEXT", "SCRAM-SHA-256", id, secret));
     assert!(Client::connect(&bootstrap, as_user).await.is_err());
 
     let channel = alice.channel(PoolId::SHARED, 2).await.expect("the connection should open");
@@ -110,7 +112,7 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
     assert_eq!(frame.decode().expect("the response should decode").error_code, 0);
     wait_until("the node lists the two remaining tokens", async || seen().await == 2).await;
     wait_until("the expired token is rejected", async || {
-        Client::connect(&bootstrap, options(token_credentials("SCRAM-SHA-256", id, secret))).await.is_err()
+        Client::connect(&bootstrap, client_options(token_credentials("SCRAM-SHA-256", id, secret))).await.is_err()
     })
     .await;
 }
@@ -120,7 +122,7 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
 async fn kafka_4_4_0_session_expires_with_its_token() {
     let cluster = Cluster::start_with("token-ends", 1, 1, SASL_CONFIGS);
     cluster.wait_ready().await;
-    let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let alice = Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate");
     let channel = alice.channel(PoolId::SHARED, 1).await.expect("the connection should open");
     let short = CreateDelegationTokenRequest { max_lifetime_ms: 3_600_000, ..CreateDelegationTokenRequest::default() };
@@ -221,7 +223,7 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
     cluster.wait_ready().await;
     let connect = async |user: &str| {
         let security = security("SASL_PLAINTEXT", "PLAIN", user, &format!("{user}-secret"));
-        Client::connect(&cluster.bootstrap(), options(security)).await.expect("the user should authenticate")
+        Client::connect(&cluster.bootstrap(), client_options(security)).await.expect("the user should authenticate")
     };
     let (admin, alice, bob) = (connect("node").await, connect("alice").await, connect("bob").await);
     for (acls, expected) in [
@@ -264,7 +266,7 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
 #[tokio::test]
 async fn the_size_of_a_token_is_limited() {
     let cluster = Cluster::start_with("token-size", 1, 1, SASL_CONFIGS);
-    let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let admin =
         client::Admin::new(Client::connect(&cluster.bootstrap(), alice).await.expect("alice should authenticate"));
     let renewers = |count: usize| (0..count).map(|number| format!("renewer-{number}")).collect::<Vec<_>>();

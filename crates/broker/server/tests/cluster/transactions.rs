@@ -105,7 +105,7 @@ const TXNS_BETWEEN_KILLS: u32 = 10;
 const RESTART_AT_TXN: u32 = 6;
 
 /// Reads from `in` at the group's offset and writes the records to `out` in one transaction.
-async fn consume_and_produce(client: &Client, producer: &Producer, ends: TxnEnding) -> Result<bool, client::Error> {
+async fn consume_and_produce(client: &Client, producer: &Producer, ends: TxnOutcome) -> Result<bool, client::Error> {
     let tp = ("in".to_owned(), 0);
     let offsets = Admin::new(client.clone()).group_offsets("movers", Isolation::ReadCommitted).await?;
     let from = offsets.get(&tp).map_or(0, |committed| committed.offset);
@@ -131,16 +131,16 @@ async fn consume_and_produce(client: &Client, producer: &Producer, ends: TxnEndi
     let next = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
     producer.commit_offsets(&GroupMetadata::without_members("movers"), &BTreeMap::from([(tp, next)])).await?;
     match ends {
-        TxnEnding::Commit => producer.commit().await?,
-        TxnEnding::Abort => producer.abort().await?,
-        TxnEnding::Crash => producer.flush().await?,
+        TxnOutcome::Commit => producer.commit().await?,
+        TxnOutcome::Abort => producer.abort().await?,
+        TxnOutcome::Crash => producer.flush().await?,
     }
     Ok(true)
 }
 
 /// How a transaction ends. The producer may also die before ending it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum TxnEnding {
+enum TxnOutcome {
     Commit,
     Abort,
     Crash,
@@ -179,16 +179,16 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
             cluster.wait_in_sync("out", 3).await;
         }
         let ends = match step % 7 {
-            3 => TxnEnding::Abort,
-            5 => TxnEnding::Crash,
-            _ => TxnEnding::Commit,
+            3 => TxnOutcome::Abort,
+            5 => TxnOutcome::Crash,
+            _ => TxnOutcome::Commit,
         };
         step += 1;
         match tokio::time::timeout(TIMEOUT, consume_and_produce(&client, &mover, ends))
             .await
             .expect("the transaction should not time out")
         {
-            Ok(true) if ends != TxnEnding::Crash => {}
+            Ok(true) if ends != TxnOutcome::Crash => {}
             Ok(false) => break,
             // A new producer takes over the transactional ID, and with it any open transaction.
             _ => mover = producer(&client).await,

@@ -42,7 +42,7 @@ pub(crate) fn batch_with_null_keys() -> Vec<u8> {
 }
 
 /// Builds a compressed batch.
-pub(crate) fn compressed(codec: Codec) -> Vec<u8> {
+pub(crate) fn compressed_batch(codec: Codec) -> Vec<u8> {
     batch(BatchOptions { compression: Compression::new(codec), ..BatchOptions::default() }, 3)
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn with_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader))
 }
 
 /// Builds a batch with the given base offset.
-pub(crate) fn with_base_offset(offset: i64) -> Vec<u8> {
+pub(crate) fn batch_with_base_offset(offset: i64) -> Vec<u8> {
     batch(BatchOptions { base_offset: Offset(offset), ..BatchOptions::default() }, 2)
 }
 

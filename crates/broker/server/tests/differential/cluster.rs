@@ -213,7 +213,7 @@ pub(crate) fn describe_cluster(script: &mut Script) {
 }
 
 pub(crate) fn describe_quorum(script: &mut Script) {
-    let req = |name: &str, indexes: &[i32]| {
+    let build_request = |name: &str, indexes: &[i32]| {
         let partitions =
             indexes.iter().map(|index| PartitionData { partition_index: *index, ..PartitionData::default() });
         DescribeQuorumRequest {
@@ -226,7 +226,7 @@ pub(crate) fn describe_quorum(script: &mut Script) {
         }
     };
     for v in 0..=2 {
-        let request = req("__cluster_metadata", &[0]);
+        let request = build_request("__cluster_metadata", &[0]);
         let line = script.query(v, &request, |response| {
             let mut response = response.clone();
             for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -241,13 +241,13 @@ pub(crate) fn describe_quorum(script: &mut Script) {
         });
         script.record::<DescribeQuorumRequest<'_>>("plain", v, line);
     }
-    script.step_all_versions("unknown-topic", |_| req("absent", &[0]));
-    script.step_all_versions("unknown-partition", |_| req("__cluster_metadata", &[1]));
-    script.step_all_versions("negative-partition", |_| req("__cluster_metadata", &[-1]));
-    script.step_all_versions("same-partition-twice", |_| req("__cluster_metadata", &[1, 1]));
-    script.step_all_versions("empty-name", |_| req("", &[0]));
-    script.step_all_versions("two-partitions", |_| req("__cluster_metadata", &[0, 1]));
-    script.step_all_versions("no-partitions", |_| req("__cluster_metadata", &[]));
+    script.step_all_versions("unknown-topic", |_| build_request("absent", &[0]));
+    script.step_all_versions("unknown-partition", |_| build_request("__cluster_metadata", &[1]));
+    script.step_all_versions("negative-partition", |_| build_request("__cluster_metadata", &[-1]));
+    script.step_all_versions("same-partition-twice", |_| build_request("__cluster_metadata", &[1, 1]));
+    script.step_all_versions("empty-name", |_| build_request("", &[0]));
+    script.step_all_versions("two-partitions", |_| build_request("__cluster_metadata", &[0, 1]));
+    script.step_all_versions("no-partitions", |_| build_request("__cluster_metadata", &[]));
     script.step_all_versions("none", |_| DescribeQuorumRequest::default());
 }
 

@@ -74,7 +74,7 @@ fn first_difference(current: &str, expected: &str) -> Option<String> {
 
 /// Negative control: a stale page is detected, whatever has changed.
 #[test]
-fn a_stale_page_is_noticed() {
+fn stale_differences_page_is_detected() {
     let lines = |lines: &[(&str, i16, &str)]| -> Lines {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };

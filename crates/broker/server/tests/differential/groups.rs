@@ -32,21 +32,21 @@ const TOPIC: &str = "of-groups";
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
 pub(crate) fn groups(script: &mut Script) {
-    await_coordinator(script);
+    wait_for_coordinator(script);
     script.topic(TOPIC, 2, INFINITE_RETENTION);
     find_coordinator(script);
-    rejected_joins(script);
+    rejected_join_steps(script);
     for v in 0..=9 {
-        member_lifecycle(script, v);
+        member_lifecycle_steps(script, v);
     }
-    simple_commits(script);
-    offset_fetches(script);
-    describe_and_list(script);
+    simple_commit_steps(script);
+    offset_fetch_steps(script);
+    describe_and_list_steps(script);
     delete(script);
     consumer_groups(script);
 }
 
-fn await_coordinator(script: &mut Script) {
+fn wait_for_coordinator(script: &mut Script) {
     let request = FindCoordinatorRequest { key: "any".into(), ..FindCoordinatorRequest::default() };
     while script.query(3, &request, |response| response.error_code) != 0 {}
     let fetch = offset_fetch_request("any", None);
@@ -67,7 +67,7 @@ fn find_coordinator_request(v: i16, keys: &[&str], key_type: i8) -> FindCoordina
 }
 
 /// Looks up transaction and share coordinators. These steps run late because Kafka creates a topic on the first lookup.
-pub(crate) fn other_coordinators(script: &mut Script) {
+pub(crate) fn txn_and_share_coordinator_steps(script: &mut Script) {
     let not_yet = types::ErrorCode::CoordinatorNotAvailable.code();
     while script.query(3, &find_coordinator_request(3, &["some"], 1), |response| response.error_code) == not_yet {}
     script.step_versions("transaction", 1..=6, |v| find_coordinator_request(v, &["some"], 1));
@@ -101,7 +101,7 @@ pub(crate) fn join(group: &str, member: &str) -> JoinGroupRequest<'static> {
     }
 }
 
-fn rejected_joins(script: &mut Script) {
+fn rejected_join_steps(script: &mut Script) {
     script.step_all_versions("empty-group", |_| join("", ""));
     script
         .step_all_versions("session-too-short", |_| JoinGroupRequest { session_timeout_ms: 1, ..join("refused", "") });
@@ -129,7 +129,7 @@ fn rejected_joins(script: &mut Script) {
 
 /// Runs a member's lifecycle: join, sync, commit, invalid requests, and leave. The other APIs use version `v` or their
 /// highest version below it.
-fn member_lifecycle(script: &mut Script, v: i16) {
+fn member_lifecycle_steps(script: &mut Script, v: i16) {
     let group = format!("life-v{v}");
     let mut member = String::new();
     let first = join(&group, "");
@@ -261,7 +261,7 @@ fn offset_commit_steps(script: &mut Script, v: i16, group: &str, member: &str) {
 }
 
 /// Commits offsets without a member. The first commit creates the group.
-fn simple_commits(script: &mut Script) {
+fn simple_commit_steps(script: &mut Script) {
     for v in 2..=10 {
         let group = format!("simple-v{v}");
         let request = commit(script, v, &group, &[(0, 5), (1, 0)]);
@@ -306,7 +306,7 @@ fn offset_fetch_request(group: &str, topics: Option<&[(&str, &[i32])]>) -> Offse
     }
 }
 
-fn offset_fetches(script: &mut Script) {
+fn offset_fetch_steps(script: &mut Script) {
     let id = script.id(TOPIC);
     let request = |v: i16, groups: &[&str], topics: Option<&[(&str, &[i32])]>| {
         if v < 8 {
@@ -356,7 +356,7 @@ pub(crate) fn described(groups: &[&str]) -> DescribeGroupsRequest<'static> {
     DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() }
 }
 
-fn describe_and_list(script: &mut Script) {
+fn describe_and_list_steps(script: &mut Script) {
     script.step_all_versions("simple", |_| described(&["simple-v7"]));
     script.step_all_versions("unknown", |_| described(&["absent"]));
     script.step_all_versions("empty-name", |_| described(&[""]));
@@ -472,7 +472,7 @@ fn entry(group: &str, member: &str) -> ConsumerGroupHeartbeatRequest<'static> {
 }
 
 fn consumer_groups(script: &mut Script) {
-    rejected_consumer_joins(script);
+    rejected_consumer_join_steps(script);
     let id = script.id(TOPIC);
     let owned = |partitions: &[i32]| {
         Some(vec![TopicPartitions { topic_id: id, partitions: partitions.to_vec(), ..TopicPartitions::default() }])
@@ -496,7 +496,7 @@ fn consumer_groups(script: &mut Script) {
         script.step("described", v, &describe_consumer(&[&group]));
         if v == 1 {
             script.step("classic-join", 9, &join(&group, ""));
-            commits_by_epoch(script, &group, member);
+            commit_by_epoch_steps(script, &group, member);
             script.step("consumer-described", 6, &described(&[&group]));
             let names = vec![group.clone().into()];
             script.step(
@@ -516,7 +516,7 @@ fn consumer_groups(script: &mut Script) {
     script.step_all_versions("same-twice", |_| describe_consumer(&["absent", "absent"]));
 }
 
-fn rejected_consumer_joins(script: &mut Script) {
+fn rejected_consumer_join_steps(script: &mut Script) {
     type Change = fn(&mut ConsumerGroupHeartbeatRequest<'static>);
     let changes: [(&str, Change); 12] = [
         ("empty-group", |request| request.group_id = "".into()),
@@ -553,7 +553,7 @@ fn rejected_consumer_joins(script: &mut Script) {
 
 /// From OffsetCommit and OffsetFetch version 9, requests from a consumer protocol member are validated against its
 /// epoch.
-fn commits_by_epoch(script: &mut Script, group: &str, member: &str) {
+fn commit_by_epoch_steps(script: &mut Script, group: &str, member: &str) {
     for v in 8..=10 {
         for epoch in [1, 0, 5] {
             let request = OffsetCommitRequest {

@@ -61,7 +61,7 @@ fn s24_non_broker_cannot_fetch_as_replica() {
 fn s25_guessing_a_producer_id_does_not_hijack_it() {
     let (_node, mut admin, mut client) = start_secured_node("s25");
     admin.topic("own", 1, &[]);
-    let (victims, attackers) = (init_producer(&mut admin, "other"), init_producer(&mut admin, "own"));
+    let (victims, attacker_producer) = (init_producer(&mut admin, "other"), init_producer(&mut admin, "own"));
     replace_acls(&mut admin, &acl_set(&["TOPIC:WRITE", "TRANSACTIONAL_ID:WRITE"]));
     let mut end = |id: &'static str, (producer_id, producer_epoch): (i64, i16)| {
         let request = EndTxnRequest {
@@ -75,7 +75,7 @@ fn s25_guessing_a_producer_id_does_not_hijack_it() {
     };
     assert_eq!(end("other", victims), TXN_ID_AUTHORIZATION_FAILED);
     assert_eq!(end("own", victims), INVALID_PRODUCER_ID_MAPPING);
-    assert_eq!(end("own", (attackers.0, attackers.1 + 1)), PRODUCER_FENCED);
+    assert_eq!(end("own", (attacker_producer.0, attacker_producer.1 + 1)), PRODUCER_FENCED);
     // Produce with the victim's producer ID, under the attacker's transactional ID and under the victim's.
     let mut write = |id: &'static str| {
         let options = BatchOptions {
@@ -145,17 +145,17 @@ fn kafka_4_4_0_missing_create_acl_is_reported_in_heartbeat_status() {
     replace_acls(&mut admin, &acl_set(&["GROUP:READ", "TOPIC:DESCRIBE"]));
     let joins = join_request("own.streams2", "member".to_owned(), &["own"], &["own.new"]);
     // The first FindCoordinator creates the offsets topic.
-    let mut said = (-1, String::new());
-    while said.0 != 0 {
+    let mut last_status = (-1, String::new());
+    while last_status.0 != 0 {
         let request = FindCoordinatorRequest {
             coordinator_keys: vec!["own.streams2".into()],
             ..FindCoordinatorRequest::default()
         };
         admin.query(6, &request, |_| ());
-        said = send_and_map(&mut client, 1, &joins, |response| {
+        last_status = send_and_map(&mut client, 1, &joins, |response| {
             let statuses = response.status.iter().flatten().map(|status| status.status_detail.to_string());
             (response.error_code, statuses.collect::<Vec<_>>().join("; "))
         });
     }
-    assert!(said.1.contains("Unauthorized to CREATE on topics own.new"), "{}", said.1);
+    assert!(last_status.1.contains("Unauthorized to CREATE on topics own.new"), "{}", last_status.1);
 }

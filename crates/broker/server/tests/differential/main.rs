@@ -64,7 +64,7 @@ struct BrokerResponses {
 }
 
 impl BrokerResponses {
-    fn from_broker(address: &str) -> BrokerResponses {
+    fn collect_from_broker(address: &str) -> BrokerResponses {
         let script = run_script(address);
         BrokerResponses { lines: parse(&format_transcript(&script.lines)), details: script.details }
     }
@@ -121,7 +121,7 @@ fn run_script(address: &str) -> Script {
     cluster::update_features(&mut script);
     controller::controller(&mut script);
     frames::frames(&mut script);
-    groups::other_coordinators(&mut script);
+    groups::txn_and_share_coordinator_steps(&mut script);
     transactions::transactions(&mut script);
     telemetry::telemetry(&mut script);
     // Run last, because these steps create a topic that Kafka would then list.
@@ -144,15 +144,16 @@ fn every_api_and_version_responds_as_kafka_does() {
     let kafka = BrokerResponses::load_recorded();
     if let Ok(address) = std::env::var("THALWEG_DIFFERENTIAL_KAFKA") {
         assert!(
-            kafka.lines == BrokerResponses::from_broker(&address).lines,
+            kafka.lines == BrokerResponses::collect_from_broker(&address).lines,
             "Kafka's responses differ from the recording"
         );
         return;
     }
-    let query = |address: &str| (BrokerResponses::from_broker(address), report::query_advertised_apis(address));
+    let query_broker =
+        |address: &str| (BrokerResponses::collect_from_broker(address), report::query_advertised_apis(address));
     let (ours, we_serve) = match std::env::var("THALWEG_DIFFERENTIAL_TARGET") {
-        Ok(address) => query(&address),
-        Err(_) => query(&node::ThalwegTestNode::start("differential").address()),
+        Ok(address) => query_broker(&address),
+        Err(_) => query_broker(&node::ThalwegTestNode::start("differential").address()),
     };
     if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
         pinned::renew(&compare(&kafka.lines, &ours.lines).expected);
@@ -166,7 +167,7 @@ fn every_api_and_version_responds_as_kafka_does() {
 fn compare_live_brokers(page: &str) {
     let address = |name: &str| std::env::var(name).expect("the variable should hold the address of a fresh broker");
     let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
-    let (theirs, ours) = (BrokerResponses::from_broker(&kafka), BrokerResponses::from_broker(&target));
+    let (theirs, ours) = (BrokerResponses::collect_from_broker(&kafka), BrokerResponses::collect_from_broker(&target));
     let text = report::page(
         &theirs.lines,
         &ours.lines,
@@ -175,7 +176,7 @@ fn compare_live_brokers(page: &str) {
     ) + &response_details::page(&theirs.details, &ours.details);
     std::fs::write(page, text).expect("the page should be writable");
     assert_compatible(&theirs, &ours);
-    let late = response_details::delayed_only_by(&ours.details, &theirs.details);
+    let late = response_details::steps_delayed_only_by(&ours.details, &theirs.details);
     assert!(late.is_empty(), "these responses are delayed, but Kafka sends them immediately: {late:?}");
 }
 

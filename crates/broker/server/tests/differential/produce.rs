@@ -1,8 +1,8 @@
 //! Produce, InitProducerId and DescribeProducers: accepted batches, and every way a batch can be rejected.
 
 use crate::batches::{
-    FIRST_TIMESTAMP_MS, batch_with_null_keys, batch_with_timestamp, compressed, idempotent, legacy_v1_message,
-    plain_batch, with_base_offset, with_header,
+    FIRST_TIMESTAMP_MS, batch_with_base_offset, batch_with_null_keys, batch_with_timestamp, compressed_batch,
+    idempotent, legacy_v1_message, plain_batch, with_header,
 };
 use crate::connection::RequestOutcome;
 use crate::read::INFINITE_RETENTION;
@@ -73,7 +73,7 @@ pub(crate) fn produce(script: &mut Script) {
     accepted_batches(script);
     acks(script);
     topic_partition_steps(script);
-    malformed_batches(script);
+    malformed_batch_steps(script);
     batch_header_steps(script);
     topic_config_steps(script);
     sequence_number_steps(script);
@@ -84,7 +84,7 @@ fn accepted_batches(script: &mut Script) {
     produce_step(script, "three-records", &|| plain_batch(3));
     produce_step(script, "two-more", &|| plain_batch(2));
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        produce_step(script, &format!("{codec:?}").to_lowercase(), &|| compressed(codec));
+        produce_step(script, &format!("{codec:?}").to_lowercase(), &|| compressed_batch(codec));
     }
     for v in VERSIONS {
         let topic = format!("p-v{v}");
@@ -161,7 +161,7 @@ fn topic_partition_steps(script: &mut Script) {
     }
 }
 
-fn malformed_batches(script: &mut Script) {
+fn malformed_batch_steps(script: &mut Script) {
     // Kafka 4.4.0 fails on null records and stops serving the connection, so one version is enough.
     let req = request(script, 9, "p-v9", vec![(0, None)]);
     script.step("null", 9, &req);
@@ -202,7 +202,7 @@ fn malformed_batches(script: &mut Script) {
 }
 
 fn batch_header_steps(script: &mut Script) {
-    produce_step(script, "base-offset-5", &|| with_base_offset(5));
+    produce_step(script, "base-offset-5", &|| batch_with_base_offset(5));
     produce_step(script, "leader-epoch-9", &|| {
         with_header(plain_batch(1), |header| header.leader_epoch = types::LeaderEpoch(9))
     });
@@ -253,9 +253,9 @@ fn topic_config_steps(script: &mut Script) {
         ("too-large", "small", || plain_batch(9)),
         ("just-small", "small", || plain_batch(1)),
         ("append-time", "append-time", || plain_batch(2)),
-        ("append-time-compressed", "append-time", || compressed(Codec::Gzip)),
+        ("append-time-compressed", "append-time", || compressed_batch(Codec::Gzip)),
         ("recompressed", "zstd", || plain_batch(2)),
-        ("recompressed-from-gzip", "zstd", || compressed(Codec::Gzip)),
+        ("recompressed-from-gzip", "zstd", || compressed_batch(Codec::Gzip)),
         ("too-old", "strict", || plain_batch(2)),
         ("more-in-sync-than-replicas", "insync", || plain_batch(2)),
     ];

@@ -1,6 +1,6 @@
 //! Fetch, ListOffsets, OffsetForLeaderEpoch and DeleteRecords on a log with known offsets.
 
-use crate::batches::{FIRST_TIMESTAMP_MS, batch_with_timestamp, compressed, idempotent, plain_batch};
+use crate::batches::{FIRST_TIMESTAMP_MS, batch_with_timestamp, compressed_batch, idempotent, plain_batch};
 use crate::script::Script;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
@@ -38,7 +38,7 @@ pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8
 fn fill_topic(script: &mut Script, topic: &str) {
     script.topic(topic, 2, INFINITE_RETENTION);
     append(script, topic, 0, plain_batch(3));
-    append(script, topic, 0, compressed(Codec::Gzip));
+    append(script, topic, 0, compressed_batch(Codec::Gzip));
     append(script, topic, 0, idempotent(7_200, 0, 0, 5));
 }
 
@@ -91,7 +91,7 @@ fn fetch_request(script: &Script, v: i16, topics: &[(&str, Vec<FetchPartition>)]
     }
 }
 
-fn from_offset(fetch_offset: i64) -> FetchPartition {
+fn partition_from_offset(fetch_offset: i64) -> FetchPartition {
     FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() }
 }
 
@@ -104,13 +104,13 @@ pub(crate) fn fetch_steps(script: &mut Script) {
         limits(script, v);
         epochs(script, v);
         for isolation_level in [1, 2, -1] {
-            let request = FetchRequest { isolation_level, ..fetch(script, v, "f", from_offset(6)) };
+            let request = FetchRequest { isolation_level, ..fetch(script, v, "f", partition_from_offset(6)) };
             script.step_with(&format!("isolation-{isolation_level}"), v, &request, records);
         }
-        let request = FetchRequest { rack_id: "r1".into(), ..fetch(script, v, "f", from_offset(11)) };
+        let request = FetchRequest { rack_id: "r1".into(), ..fetch(script, v, "f", partition_from_offset(11)) };
         script.step("rack", v, &request);
         for replica_id in [1, 7, -2] {
-            let mut request = fetch(script, v, "f", from_offset(11));
+            let mut request = fetch(script, v, "f", partition_from_offset(11));
             if v >= 15 {
                 request.replica_state = ReplicaState { replica_id, ..ReplicaState::default() };
             } else {
@@ -140,25 +140,26 @@ fn offsets(script: &mut Script, v: i16) {
         ("very-negative", i64::MIN),
         ("very-far", i64::MAX),
     ] {
-        let request = fetch(script, v, "f", from_offset(offset));
+        let request = fetch(script, v, "f", partition_from_offset(offset));
         script.step_with(label, v, &request, records);
     }
     for (label, partition) in [("empty-partition", 1), ("unknown-partition", 9), ("negative-partition", -1)] {
-        let request = fetch(script, v, "f", FetchPartition { partition, ..from_offset(0) });
+        let request = fetch(script, v, "f", FetchPartition { partition, ..partition_from_offset(0) });
         script.step_with(label, v, &request, records);
     }
-    let request = fetch(script, v, "absent", from_offset(0));
+    let request = fetch(script, v, "absent", partition_from_offset(0));
     script.step("unknown-topic", v, &request);
-    let mut request = fetch(script, v, "f", from_offset(0));
+    let mut request = fetch(script, v, "f", partition_from_offset(0));
     if v >= 13 {
         request.topics[0].topic_id = Uuid(99);
     } else {
         request.topics[0].topic = "a b".into();
     }
     script.step("odd-topic", v, &request);
-    let request = fetch_request(script, v, &[("f", vec![from_offset(6)]), ("absent", vec![from_offset(0)])]);
+    let request =
+        fetch_request(script, v, &[("f", vec![partition_from_offset(6)]), ("absent", vec![partition_from_offset(0)])]);
     script.step_with("one-of-two-unknown", v, &request, records);
-    let request = fetch_request(script, v, &[("f", vec![from_offset(6), from_offset(6)])]);
+    let request = fetch_request(script, v, &[("f", vec![partition_from_offset(6), partition_from_offset(6)])]);
     script.step_with("same-partition-twice", v, &request, records);
     let request = fetch_request(script, v, &[]);
     script.step("no-topics", v, &request);
@@ -170,20 +171,21 @@ fn limits(script: &mut Script, v: i16) {
     for (label, max_bytes) in
         [("max-bytes-1", 1), ("max-bytes-0", 0), ("max-bytes-negative", -1), ("max-bytes-200", 200)]
     {
-        let request = FetchRequest { max_bytes, ..fetch(script, v, "f", from_offset(0)) };
+        let request = FetchRequest { max_bytes, ..fetch(script, v, "f", partition_from_offset(0)) };
         script.step_with(label, v, &request, records);
     }
     for (label, partition_max_bytes) in
         [("partition-max-bytes-1", 1), ("partition-max-bytes-0", 0), ("partition-max-bytes-negative", -1)]
     {
-        let request = fetch(script, v, "f", FetchPartition { partition_max_bytes, ..from_offset(0) });
+        let request = fetch(script, v, "f", FetchPartition { partition_max_bytes, ..partition_from_offset(0) });
         script.step_with(label, v, &request, records);
     }
-    let request = FetchRequest { min_bytes: 1_000_000, max_wait_ms: 5, ..fetch(script, v, "f", from_offset(6)) };
+    let request =
+        FetchRequest { min_bytes: 1_000_000, max_wait_ms: 5, ..fetch(script, v, "f", partition_from_offset(6)) };
     script.step_with("min-bytes-not-reached", v, &request, records);
-    let request = FetchRequest { min_bytes: -1, max_wait_ms: 5, ..fetch(script, v, "f", from_offset(11)) };
+    let request = FetchRequest { min_bytes: -1, max_wait_ms: 5, ..fetch(script, v, "f", partition_from_offset(11)) };
     script.step_with("min-bytes-negative", v, &request, records);
-    let request = FetchRequest { max_wait_ms: -1, ..fetch(script, v, "f", from_offset(11)) };
+    let request = FetchRequest { max_wait_ms: -1, ..fetch(script, v, "f", partition_from_offset(11)) };
     script.step_with("max-wait-negative", v, &request, records);
 }
 
@@ -191,30 +193,37 @@ fn limits(script: &mut Script, v: i16) {
 fn fetch_wait_steps(script: &mut Script, v: i16) {
     const SHORT_WAIT_MS: i32 = 400;
     const INFINITE_WAIT_MS: i32 = i32::MAX;
-    let unknown = FetchPartition { partition: 9, ..from_offset(0) };
-    let newer = FetchPartition { partition: 1, current_leader_epoch: 5, ..from_offset(0) };
+    let unknown = FetchPartition { partition: 9, ..partition_from_offset(0) };
+    let newer = FetchPartition { partition: 1, current_leader_epoch: 5, ..partition_from_offset(0) };
     let cases: [(&str, i32, &[(&str, Vec<FetchPartition>)]); 8] = [
-        ("at-end", SHORT_WAIT_MS, &[("f", vec![from_offset(11)])]),
-        ("beside-unknown-topic", SHORT_WAIT_MS, &[("f", vec![from_offset(11)]), ("absent", vec![from_offset(0)])]),
-        ("beside-unknown-partition", SHORT_WAIT_MS, &[("f", vec![from_offset(11), unknown.clone()])]),
-        ("with-records", INFINITE_WAIT_MS, &[("f", vec![from_offset(6)])]),
-        ("only-unknown-topic", INFINITE_WAIT_MS, &[("absent", vec![from_offset(0)])]),
+        ("at-end", SHORT_WAIT_MS, &[("f", vec![partition_from_offset(11)])]),
+        (
+            "beside-unknown-topic",
+            SHORT_WAIT_MS,
+            &[("f", vec![partition_from_offset(11)]), ("absent", vec![partition_from_offset(0)])],
+        ),
+        ("beside-unknown-partition", SHORT_WAIT_MS, &[("f", vec![partition_from_offset(11), unknown.clone()])]),
+        ("with-records", INFINITE_WAIT_MS, &[("f", vec![partition_from_offset(6)])]),
+        ("only-unknown-topic", INFINITE_WAIT_MS, &[("absent", vec![partition_from_offset(0)])]),
         ("only-unknown-partition", INFINITE_WAIT_MS, &[("f", vec![unknown])]),
-        ("after-end", INFINITE_WAIT_MS, &[("f", vec![from_offset(12)])]),
-        ("beside-newer-epoch", INFINITE_WAIT_MS, &[("f", vec![from_offset(11), newer])]),
+        ("after-end", INFINITE_WAIT_MS, &[("f", vec![partition_from_offset(12)])]),
+        ("beside-newer-epoch", INFINITE_WAIT_MS, &[("f", vec![partition_from_offset(11), newer])]),
     ];
     for (label, max_wait_ms, topics) in cases {
         let request = FetchRequest { max_wait_ms, ..fetch_request(script, v, topics) };
         script.step_with(&format!("wait-{label}"), v, &request, records);
     }
-    let request =
-        FetchRequest { min_bytes: 1_000_000, max_wait_ms: SHORT_WAIT_MS, ..fetch(script, v, "f", from_offset(6)) };
+    let request = FetchRequest {
+        min_bytes: 1_000_000,
+        max_wait_ms: SHORT_WAIT_MS,
+        ..fetch(script, v, "f", partition_from_offset(6))
+    };
     script.step_with("wait-for-min-bytes", v, &request, records);
 }
 
 fn epochs(script: &mut Script, v: i16) {
     for current_leader_epoch in [0, 5, -2] {
-        let request = fetch(script, v, "f", FetchPartition { current_leader_epoch, ..from_offset(6) });
+        let request = fetch(script, v, "f", FetchPartition { current_leader_epoch, ..partition_from_offset(6) });
         script.step_with(&format!("leader-epoch-{current_leader_epoch}"), v, &request, records);
     }
     for (label, last_fetched_epoch, offset) in [
@@ -223,21 +232,23 @@ fn epochs(script: &mut Script, v: i16) {
         ("fetched-epoch-4", 4, 6),
         ("fetched-epoch-4-at-end", 4, 11),
     ] {
-        let request = fetch(script, v, "f", FetchPartition { last_fetched_epoch, ..from_offset(offset) });
+        let request = fetch(script, v, "f", FetchPartition { last_fetched_epoch, ..partition_from_offset(offset) });
         script.step_with(label, v, &request, records);
     }
 }
 
 /// Opens a fetch session with both partitions of `s` and returns its ID.
 fn open_session(script: &mut Script, v: i16) -> i32 {
-    let second = FetchPartition { partition: 1, ..from_offset(0) };
-    let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![from_offset(0), second])]) };
+    let second = FetchPartition { partition: 1, ..partition_from_offset(0) };
+    let request =
+        FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![partition_from_offset(0), second])]) };
     script.query(v, &request, |response| response.session_id)
 }
 
 fn sessions(script: &mut Script, v: i16) {
-    let second = FetchPartition { partition: 1, ..from_offset(0) };
-    let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![from_offset(6), second])]) };
+    let second = FetchPartition { partition: 1, ..partition_from_offset(0) };
+    let request =
+        FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![partition_from_offset(6), second])]) };
     script.step_with("session-open", v, &request, records);
     let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[]) };
     script.step("session-open-empty", v, &request);
@@ -249,9 +260,9 @@ fn sessions(script: &mut Script, v: i16) {
     };
     let request = next(script, 1, &[]);
     script.step_with("session-next", v, &request, records);
-    let request = next(script, 2, &[("s", vec![from_offset(11)])]);
+    let request = next(script, 2, &[("s", vec![partition_from_offset(11)])]);
     script.step_with("session-moved-to-end", v, &request, records);
-    let request = next(script, 3, &[("s", vec![FetchPartition { partition: 7, ..from_offset(0) }])]);
+    let request = next(script, 3, &[("s", vec![FetchPartition { partition: 7, ..partition_from_offset(0) }])]);
     script.step_with("session-unknown-partition", v, &request, records);
     let request = next(script, 4, &[]);
     script.step_with("session-unknown-partition-again", v, &request, records);
@@ -267,7 +278,7 @@ fn sessions(script: &mut Script, v: i16) {
     script.step_with("session-forget", v, &request, records);
     let request = FetchRequest { forgotten_topics_data: forgotten(script, vec![0, 1]), ..next(script, 6, &[]) };
     script.step_with("session-forget-all", v, &request, records);
-    let request = next(script, 7, &[("s", vec![from_offset(0)])]);
+    let request = next(script, 7, &[("s", vec![partition_from_offset(0)])]);
     script.step_with("session-after-all-forgotten", v, &request, records);
 }
 
@@ -284,20 +295,29 @@ fn invalid_session_steps(script: &mut Script, v: i16) {
         let request = FetchRequest { session_id, session_epoch, ..fetch_request(script, v, &[]) };
         script.step(label, v, &request);
     }
-    let request =
-        FetchRequest { session_id: id, session_epoch: -1, ..fetch_request(script, v, &[("s", vec![from_offset(11)])]) };
+    let request = FetchRequest {
+        session_id: id,
+        session_epoch: -1,
+        ..fetch_request(script, v, &[("s", vec![partition_from_offset(11)])])
+    };
     script.step_with("session-close", v, &request, records);
     let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
     script.step("session-closed", v, &request);
     let id = open_session(script, v);
-    let request =
-        FetchRequest { session_id: id, session_epoch: 0, ..fetch_request(script, v, &[("s", vec![from_offset(11)])]) };
+    let request = FetchRequest {
+        session_id: id,
+        session_epoch: 0,
+        ..fetch_request(script, v, &[("s", vec![partition_from_offset(11)])])
+    };
     script.step("session-replaced", v, &request);
     let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
     script.step("session-replaced-old", v, &request);
     let id = open_session(script, v);
-    let mut request =
-        FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[("s", vec![from_offset(11)])]) };
+    let mut request = FetchRequest {
+        session_id: id,
+        session_epoch: 1,
+        ..fetch_request(script, v, &[("s", vec![partition_from_offset(11)])])
+    };
     if v >= 13 {
         request.topics[0].topic_id = Uuid(98);
     } else {
@@ -312,7 +332,7 @@ fn list(topic: &str, partition: ListOffsetsPartition) -> ListOffsetsRequest<'sta
     ListOffsetsRequest { replica_id: -1, topics: vec![topic], timeout_ms: 10_000, ..ListOffsetsRequest::default() }
 }
 
-fn at_timestamp(timestamp: i64) -> ListOffsetsPartition {
+fn partition_at_timestamp(timestamp: i64) -> ListOffsetsPartition {
     ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }
 }
 
@@ -344,53 +364,57 @@ pub(crate) fn list_offsets(script: &mut Script) {
         } else {
             timestamp.to_string()
         };
-        script.step_all_versions(&format!("time-{formatted}"), |_| list("l", at_timestamp(timestamp)));
+        script.step_all_versions(&format!("time-{formatted}"), |_| list("l", partition_at_timestamp(timestamp)));
         script.step_all_versions(&format!("empty-partition-time-{formatted}"), |_| {
-            list("l", ListOffsetsPartition { partition_index: 1, ..at_timestamp(timestamp) })
+            list("l", ListOffsetsPartition { partition_index: 1, ..partition_at_timestamp(timestamp) })
         });
     }
     for current_leader_epoch in [0, 5, -2] {
         script.step_all_versions(&format!("leader-epoch-{current_leader_epoch}"), |_| {
-            list("l", ListOffsetsPartition { current_leader_epoch, ..at_timestamp(-1) })
+            list("l", ListOffsetsPartition { current_leader_epoch, ..partition_at_timestamp(-1) })
         });
     }
     for isolation_level in [1, 2] {
         script.step_all_versions(&format!("isolation-{isolation_level}"), |_| ListOffsetsRequest {
             isolation_level,
-            ..list("l", at_timestamp(-1))
+            ..list("l", partition_at_timestamp(-1))
         });
     }
     for replica_id in [1, -2, 9] {
         script.step_all_versions(&format!("replica-{replica_id}"), |_| ListOffsetsRequest {
             replica_id,
-            ..list("l", at_timestamp(-1))
+            ..list("l", partition_at_timestamp(-1))
         });
     }
-    script.step_all_versions("unknown-topic", |_| list("absent", at_timestamp(-1)));
-    script.step_all_versions("invalid-name", |_| list("a b", at_timestamp(-1)));
-    script.step_all_versions("empty-name", |_| list("", at_timestamp(-1)));
+    script.step_all_versions("unknown-topic", |_| list("absent", partition_at_timestamp(-1)));
+    script.step_all_versions("invalid-name", |_| list("a b", partition_at_timestamp(-1)));
+    script.step_all_versions("empty-name", |_| list("", partition_at_timestamp(-1)));
     script.step_all_versions("same-topic-twice", |_| {
-        let one = list("l", at_timestamp(-1)).topics;
-        ListOffsetsRequest { topics: [one.clone(), one].concat(), ..list("l", at_timestamp(-1)) }
+        let one = list("l", partition_at_timestamp(-1)).topics;
+        ListOffsetsRequest { topics: [one.clone(), one].concat(), ..list("l", partition_at_timestamp(-1)) }
     });
     script.step_all_versions("no-partitions", |_| {
-        let mut request = list("l", at_timestamp(-1));
+        let mut request = list("l", partition_at_timestamp(-1));
         request.topics[0].partitions.clear();
         request
     });
     script.step_all_versions("unknown-partition", |_| {
-        list("l", ListOffsetsPartition { partition_index: 9, ..at_timestamp(-1) })
+        list("l", ListOffsetsPartition { partition_index: 9, ..partition_at_timestamp(-1) })
     });
     script.step_all_versions("negative-partition", |_| {
-        list("l", ListOffsetsPartition { partition_index: -1, ..at_timestamp(-1) })
+        list("l", ListOffsetsPartition { partition_index: -1, ..partition_at_timestamp(-1) })
     });
     script.step_all_versions("twice", |_| {
-        let mut request = list("l", at_timestamp(-1));
-        request.topics[0].partitions.push(at_timestamp(-2));
+        let mut request = list("l", partition_at_timestamp(-1));
+        request.topics[0].partitions.push(partition_at_timestamp(-2));
         request
     });
-    script.step_all_versions("none", |_| ListOffsetsRequest { topics: vec![], ..list("l", at_timestamp(-1)) });
-    script.step_all_versions("timeout-0", |_| ListOffsetsRequest { timeout_ms: 0, ..list("l", at_timestamp(-1)) });
+    script
+        .step_all_versions("none", |_| ListOffsetsRequest { topics: vec![], ..list("l", partition_at_timestamp(-1)) });
+    script.step_all_versions("timeout-0", |_| ListOffsetsRequest {
+        timeout_ms: 0,
+        ..list("l", partition_at_timestamp(-1))
+    });
 }
 
 pub(crate) fn leader_epochs(script: &mut Script) {
@@ -481,8 +505,8 @@ pub(crate) fn delete_records(script: &mut Script) {
     for v in 4..=4 {
         let (name, id) = ("d-v2", script.id("d-v2"));
         assert_ne!(id, Uuid::ZERO);
-        let below_log_start = fetch(script, v, name, from_offset(3));
+        let below_log_start = fetch(script, v, name, partition_from_offset(3));
         script.step("below-log-start", v, &below_log_start);
     }
-    script.step_versions("max-timestamp-of-deleted-records", 7..=11, |_| list("d-v2", at_timestamp(-3)));
+    script.step_versions("max-timestamp-of-deleted-records", 7..=11, |_| list("d-v2", partition_at_timestamp(-3)));
 }

@@ -79,7 +79,7 @@ pub(crate) fn parse_recording(text: &str) -> DetailsByStep {
 }
 
 /// Returns the steps that `slow` delayed and `quick` responded to immediately.
-pub(crate) fn delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &DetailsByStep) -> BTreeSet<&'a str> {
+pub(crate) fn steps_delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &DetailsByStep) -> BTreeSet<&'a str> {
     let is_quick = |step| quick.get(step).is_some_and(|details| details.latency < IMMEDIATE_THRESHOLD);
     let steps = slow.iter().filter(|(step, details)| details.latency > DELAYED_THRESHOLD && is_quick(step));
     steps.map(|((label, _), _)| label.as_str()).collect()
@@ -88,7 +88,7 @@ pub(crate) fn delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &DetailsByStep
 /// Returns the steps that Kafka delays and this node responds to immediately, without a listed reason.
 pub(crate) fn unexpectedly_fast<'a>(kafka: &'a DetailsByStep, ours: &DetailsByStep) -> Vec<&'a str> {
     let has_reason = |label: &&str| FASTER_THAN_KAFKA.iter().any(|(step, _)| step == label);
-    delayed_only_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
+    steps_delayed_only_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
 }
 
 /// Renders the page's sections on response timing and error messages.

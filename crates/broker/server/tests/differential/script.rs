@@ -124,7 +124,7 @@ impl Script {
             response.topics[0].topic_id
         });
         self.ids.insert(name.to_owned(), id);
-        (0..partitions).for_each(|index| self.await_leader(name, index));
+        (0..partitions).for_each(|index| self.wait_for_leader(name, index));
         id
     }
 
@@ -151,7 +151,7 @@ impl Script {
     }
 
     /// Waits until a partition has a leader. A broker may acknowledge a new topic before all its partitions are online.
-    fn await_leader(&mut self, name: &str, partition_index: i32) {
+    fn wait_for_leader(&mut self, name: &str, partition_index: i32) {
         use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
         let partition = ListOffsetsPartition { partition_index, timestamp: -1, ..ListOffsetsPartition::default() };
         let topic = ListOffsetsTopic { name: name.into(), partitions: vec![partition], ..ListOffsetsTopic::default() };

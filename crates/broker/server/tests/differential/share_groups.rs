@@ -45,8 +45,8 @@ pub(crate) fn share_group_steps(script: &mut Script) {
     (0..4).for_each(|_| append(script, TOPIC, 0, plain_batch(3)));
     // Set these first, because a coordinator learns of group configs with a short delay.
     (1..=2).for_each(|v| set_offset_reset(script, &format!("shares-v{v}"), Some("earliest")));
-    rejected_joins(script);
-    (1..=2).for_each(|v| member_lifecycle(script, v));
+    rejected_join_steps(script);
+    (1..=2).for_each(|v| member_lifecycle_steps(script, v));
     script.step_all_versions("unknown", |_| describe(&["absent"]));
     script.step_all_versions("empty-name", |_| describe(&[""]));
     script.step_all_versions("classic", |_| describe(&["simple-v7"]));
@@ -91,7 +91,7 @@ fn entry(group: &str) -> ShareGroupHeartbeatRequest<'static> {
     }
 }
 
-fn rejected_joins(script: &mut Script) {
+fn rejected_join_steps(script: &mut Script) {
     type Change = fn(&mut ShareGroupHeartbeatRequest<'static>);
     let changes: [(&str, Change); 10] = [
         ("empty-group", |request| request.group_id = "".into()),
@@ -190,7 +190,7 @@ fn acknowledge(
     }
 }
 
-fn member_lifecycle(script: &mut Script, v: i16) {
+fn member_lifecycle_steps(script: &mut Script, v: i16) {
     let group = format!("shares-v{v}");
     let epoch = join_group(script, &group);
     if v == 1 {
@@ -203,7 +203,7 @@ fn member_lifecycle(script: &mut Script, v: i16) {
         script.step("share-described", 6, &described(&[&group]));
         script.step("share-join", 9, &join(&group, ""));
     }
-    rejected_fetches(script, v, &group);
+    rejected_fetch_steps(script, v, &group);
     let patient = ShareFetchRequest { max_wait_ms: 30_000, min_bytes: 1, max_records: 4, ..fetch(script, &group, 0) };
     script.step_with("first", v, &patient, records);
     script.step_with("epoch-again", v, &fetch(script, &group, 0), records);
@@ -304,7 +304,7 @@ fn leave_group_steps(script: &mut Script, v: i16, group: &str) {
     }
 }
 
-fn rejected_fetches(script: &mut Script, v: i16, group: &str) {
+fn rejected_fetch_steps(script: &mut Script, v: i16, group: &str) {
     type Change = fn(&mut ShareFetchRequest<'static>);
     let changes: [(&str, Change); 9] = [
         ("no-group", |request| request.group_id = None),

@@ -28,9 +28,9 @@ pub(crate) fn streams_groups(script: &mut Script) {
             .iter()
             .for_each(|name| disable_rebalance_delay(script, &format!("{name}-v{v}")));
     }
-    rejected_joins(script);
+    rejected_join_steps(script);
     for v in 0..=1 {
-        member_lifecycle(script, v);
+        member_lifecycle_steps(script, v);
         missing_topic_steps(script, v);
     }
     script.step_all_versions("unknown", |_| describe(&["absent"]));
@@ -86,7 +86,7 @@ fn entry(group: &str, subtopologies: Vec<Subtopology<'static>>) -> StreamsGroupH
     }
 }
 
-fn member_lifecycle(script: &mut Script, v: i16) {
+fn member_lifecycle_steps(script: &mut Script, v: i16) {
     let group = format!("streams-v{v}");
     let enters = || entry(&group, vec![subtopology_reading(TOPIC)]);
     let owns = |subtopology: &'static str, partitions: &[i32], epoch: i32| {
@@ -152,9 +152,9 @@ fn member_lifecycle(script: &mut Script, v: i16) {
 
 /// The heartbeat status reports why an application cannot run. Internal topics are created afterward.
 fn missing_topic_steps(script: &mut Script, v: i16) {
-    let missing = format!("streams-lacks-v{v}");
-    script.step("source-missing", v, &entry(&missing, vec![subtopology_reading("no-such-topic")]));
-    script.step("source-missing-described", v, &describe(&[&missing]));
+    let group = format!("streams-lacks-v{v}");
+    script.step("source-missing", v, &entry(&group, vec![subtopology_reading("no-such-topic")]));
+    script.step("source-missing-described", v, &describe(&[&group]));
     let info = |name: String| TopicInfo { name: name.into(), ..TopicInfo::default() };
     let writes =
         Subtopology { repartition_sink_topics: vec![format!("by-key-v{v}").into()], ..subtopology_reading(TOPIC) };
@@ -169,7 +169,7 @@ fn missing_topic_steps(script: &mut Script, v: i16) {
     script.query(v, &heartbeat_request(&makes, MEMBER, -1), |_| ());
 }
 
-fn rejected_joins(script: &mut Script) {
+fn rejected_join_steps(script: &mut Script) {
     type Change = fn(&mut StreamsGroupHeartbeatRequest<'static>);
     let changes: [(&str, Change); 12] = [
         ("empty-group", |request| request.group_id = "".into()),

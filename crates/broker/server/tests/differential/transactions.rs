@@ -204,7 +204,7 @@ fn end_txn_request(id: &str, (producer_id, producer_epoch): Producer, committed:
 }
 
 /// Waits until all partitions have the transaction's marker.
-fn await_markers(script: &mut Script, id: &str) {
+fn wait_for_markers(script: &mut Script, id: &str) {
     let request = DescribeTransactionsRequest {
         transactional_ids: vec![id.to_owned().into()],
         ..DescribeTransactionsRequest::default()
@@ -217,7 +217,7 @@ fn await_markers(script: &mut Script, id: &str) {
 /// Aborts the transaction, so that later steps read a log with no open transaction.
 fn abort_txn(script: &mut Script, id: &str, producer: Producer) {
     assert_eq!(script.query(5, &end_txn_request(id, producer, false), |response| response.error_code), 0);
-    await_markers(script, id);
+    wait_for_markers(script, id);
 }
 
 fn offsets(script: &mut Script) {
@@ -301,7 +301,7 @@ fn end(script: &mut Script) {
         script.step("other-epoch", version, &end_txn_request(&id, (producer.0, producer.1 + 1), true));
         script.step("other-producer", version, &end_txn_request(&id, (producer.0 + 1, producer.1), true));
         script.step("committed", version, &end_txn_request(&id, producer, true));
-        await_markers(script, &id);
+        wait_for_markers(script, &id);
         script.step("committed-again", version, &end_txn_request(&id, producer, true));
         script.step("aborted-after-commit", version, &end_txn_request(&id, producer, false));
         script.step("unknown-id", version, &end_txn_request("nobody", producer, true));

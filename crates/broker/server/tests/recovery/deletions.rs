@@ -16,7 +16,7 @@ const RECORD: usize = 20_000;
 #[derive(Debug)]
 struct FileTrackingDisk {
     inner: FaultyMemDisk,
-    opened: Mutex<Vec<(PathBuf, Weak<dyn DiskFile>)>>,
+    open_files: Mutex<Vec<(PathBuf, Weak<dyn DiskFile>)>>,
     is_full: AtomicBool,
 }
 
@@ -26,7 +26,7 @@ impl DiskWrapper for FileTrackingDisk {
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.inner.open(path, mode)?;
-        self.opened.lock().expect("the lock should not be poisoned").push((path.to_owned(), Arc::downgrade(&file)));
+        self.open_files.lock().expect("the lock should not be poisoned").push((path.to_owned(), Arc::downgrade(&file)));
         Ok(file)
     }
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -39,13 +39,13 @@ impl FileTrackingDisk {
     fn new() -> Arc<FileTrackingDisk> {
         let inner = FaultyMemDisk::new(1);
         format(&inner, &["/d1"]);
-        Arc::new(FileTrackingDisk { inner, opened: Mutex::default(), is_full: AtomicBool::new(false) })
+        Arc::new(FileTrackingDisk { inner, open_files: Mutex::default(), is_full: AtomicBool::new(false) })
     }
 
     /// Returns the number of open files in the partition.
     fn open_file_count(&self, partition: &str) -> usize {
         let dir = Path::new("/d1").join(partition);
-        let opened = self.opened.lock().expect("the lock should not be poisoned");
+        let opened = self.open_files.lock().expect("the lock should not be poisoned");
         opened.iter().filter(|(path, file)| path.starts_with(&dir) && file.strong_count() > 0).count()
     }
 
@@ -108,7 +108,7 @@ fn fetch(fixture: &mut SteppedNodeFixture, fetch_offset: i64) -> OutgoingRespons
     outgoing
 }
 
-fn can_be_read(file: &dyn SendFile) -> bool {
+fn is_readable(file: &dyn SendFile) -> bool {
     file.read_at(0, &mut [0; 10]).is_ok_and(|read| read == 10)
 }
 
@@ -121,13 +121,13 @@ async fn deleted_topic_is_removed_after_delay_despite_readers() {
     fixture.delete("t");
     fixture.wait(DELAY_MS - 100);
     assert_eq!(
-        (disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)),
+        (disk.pending_deletions("t-0"), is_readable(&*slow.files[0].file)),
         (1, true),
         "the file should stay readable until the delay expires"
     );
     fixture.wait(100);
     assert_eq!((disk.pending_deletions("t-0"), disk.open_file_count("t-0")), (0, 0));
-    assert!(!can_be_read(&*slow.files[0].file));
+    assert!(!is_readable(&*slow.files[0].file));
 }
 
 #[tokio::test]
@@ -137,9 +137,9 @@ async fn deleted_records_are_removed_after_the_delay() {
     let (end, open) = (fixture.offset_ranges("t")[0].1, disk.open_file_count("t-0"));
     let slow = fetch(&mut fixture, 0);
     assert!(fixture.delete_records("t", end - 1).is_ready());
-    assert!(disk.pending_deletions("t-0") > 0 && can_be_read(&*slow.files[0].file));
+    assert!(disk.pending_deletions("t-0") > 0 && is_readable(&*slow.files[0].file));
     fixture.wait(DELAY_MS);
-    assert_eq!((disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)), (0, false));
+    assert_eq!((disk.pending_deletions("t-0"), is_readable(&*slow.files[0].file)), (0, false));
     assert!(disk.open_file_count("t-0") < open && disk.open_file_count("t-0") <= 1);
     // Delete all remaining records too.
     assert!(fixture.delete_records("t", end).is_ready());
@@ -158,7 +158,7 @@ async fn full_disk_removes_unread_deleted_files_immediately() {
     fixture.delete("t");
     fixture.wait(100);
     assert_eq!(
-        (disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)),
+        (disk.pending_deletions("t-0"), is_readable(&*slow.files[0].file)),
         (1, true),
         "a file that is being read should be kept"
     );

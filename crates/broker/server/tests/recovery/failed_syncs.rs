@@ -188,7 +188,7 @@ fn send<R: Request + Encode, T>(
 }
 
 /// Returns whether this process still has a thread with this name after `deadline`.
-fn thread_outlives(name: &str, deadline: Duration) -> bool {
+fn is_thread_alive_after(name: &str, deadline: Duration) -> bool {
     let until = Instant::now() + deadline;
     let is_running = || {
         let tasks = std::fs::read_dir("/proc/self/task").expect("the process's threads should be listed");
@@ -208,9 +208,9 @@ fn thread_outlives(name: &str, deadline: Duration) -> bool {
 fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
     let disk = FaultyMemDisk::new(3);
     format(&disk, &["/d1"]);
-    let own =
+    let slow_disk =
         Arc::new(SlowFlushDisk { inner: disk.clone(), state: Mutex::new(Flush::Idle), state_changed: Condvar::new() });
-    let shared = Arc::clone(&own) as Arc<dyn Disk>;
+    let shared = Arc::clone(&slow_disk) as Arc<dyn Disk>;
     let environment = Environment { disk: shared, network: Network::Sockets, ..Environment::real() };
     let node = Node::start(config(&["/d1"], &[]), environment).expect("the node should start");
     let mut stream = TcpStream::connect(node.bound_addr()).expect("connects");
@@ -225,18 +225,18 @@ fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
         (0..5).map(|index| PartitionProduceData { index, records: records.clone(), ..Default::default() }).collect();
     let data = TopicProduceData { name: "t".into(), partition_data, ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() };
-    own.set(Flush::Armed);
+    slow_disk.set(Flush::Armed);
     let has_failed = send(&mut stream, 11, &request, |response| {
         response.responses[0].partition_responses.iter().any(|partition| partition.error_code != 0)
     });
     assert!(!has_failed, "the records should be acknowledged through the write-ahead log");
     drop(stream);
-    own.wait_for(Flush::Blocked);
+    slow_disk.wait_for(Flush::Blocked);
     let stopped = std::thread::scope(|scope| {
         let stopping = scope.spawn(|| node.shutdown());
         // If the committer exited before the flusher, nothing would report a failed flush.
-        let outlives = thread_outlives("committer-0", Duration::from_secs(2));
-        own.set(Flush::Failing);
+        let outlives = is_thread_alive_after("committer-0", Duration::from_secs(2));
+        slow_disk.set(Flush::Failing);
         (outlives, stopping.join().expect("the shutdown thread should not panic"))
     });
     assert!(stopped.0 && stopped.1.is_err(), "{stopped:?}");

@@ -2,7 +2,7 @@
 
 use super::{CLUSTER_ID, ManualClock, directory_id, environment};
 use config::{NodeConfig, Properties};
-use network::{Address, PeerError, PeerExited, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
+use network::{Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use protocol::ApiKey;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -127,7 +127,7 @@ impl PeerTransport for Leader {
         on_response(Ok(writer.buf.into()));
     }
 
-    fn watch(&self, _: &Address, _: PeerExited) -> WatchGuard {
+    fn watch(&self, _: &Address, _: PeerExitCallback) -> WatchGuard {
         Box::new(())
     }
 }
@@ -152,7 +152,7 @@ impl PeerTransport for AlwaysGrantingVoters {
         on_response(Ok(writer.buf.into()));
     }
 
-    fn watch(&self, _: &Address, _: PeerExited) -> WatchGuard {
+    fn watch(&self, _: &Address, _: PeerExitCallback) -> WatchGuard {
         Box::new(())
     }
 }

@@ -155,11 +155,11 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
         }
         AclCommand::Allow(change) => add(&admin, change, Permission::Allow).await,
         AclCommand::Deny(change) => add(&admin, change, Permission::Deny).await,
-        AclCommand::Remove { user, operations: permissions, resources, .. } => {
-            remove(&admin, &principal(&user), &permissions, &resources.resources(), format).await
+        AclCommand::Remove { user, operations: permission_args, resources, .. } => {
+            remove(&admin, &principal(&user), &permission_args, &resources.resources(), format).await
         }
-        AclCommand::Why { user, operation: permissions, resources, host, .. } => {
-            why::explain(&admin, &principal(&user), permissions, &resources.resources(), host, format).await
+        AclCommand::Why { user, operation: permission_args, resources, host, .. } => {
+            why::explain(&admin, &principal(&user), permission_args, &resources.resources(), host, format).await
         }
         AclCommand::Roles { .. } => Ok(()),
     }
@@ -171,11 +171,12 @@ fn principal(user: &str) -> String {
 }
 
 async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<(), Failure> {
-    let Change { user, operations: permissions, resources, host, connection } = change;
+    let Change { user, operations: permission_args, resources, host, connection } = change;
     let principal = principal(&user);
     let mut acls = BTreeSet::new();
     for (resource_type, name, pattern) in require_resources(resources.resources())? {
-        for operation in permissions.iter().flat_map(|permission_arg| permission_arg.operations_for(resource_type)) {
+        for operation in permission_args.iter().flat_map(|permission_arg| permission_arg.operations_for(resource_type))
+        {
             let (name, principal, host) = (name.clone(), principal.as_str().into(), host.as_str().into());
             acls.insert(Acl { resource_type, name, pattern, principal, host, operation, permission });
         }
@@ -206,7 +207,7 @@ fn require_resources(resources: Vec<AclResourcePattern>) -> Result<Vec<AclResour
 async fn remove(
     admin: &Admin,
     principal: &str,
-    permissions: &[PermissionArg],
+    permission_args: &[PermissionArg],
     resources: &[AclResourcePattern],
     format: Format,
 ) -> Result<(), Failure> {
@@ -218,15 +219,15 @@ async fn remove(
         pattern: PatternFilter::Exact(*pattern),
         ..of_user.clone()
     };
-    match (resources, permissions) {
+    match (resources, permission_args) {
         ([], []) => filters.push(of_user.clone()),
         (resources, []) => filters.extend(resources.iter().map(on)),
-        (resources, permissions) => {
+        (resources, permission_args) => {
             let all = ResourceType::ALL.iter().map(|kind| Filter { resource_type: Some(*kind), ..of_user.clone() });
             let on: Vec<Filter> = if resources.is_empty() { all.collect() } else { resources.iter().map(on).collect() };
             for filter in on {
                 let kind = filter.resource_type.expect("every filter should have a resource type");
-                let operations = permissions.iter().flat_map(|permission_arg| permission_arg.operations_for(kind));
+                let operations = permission_args.iter().flat_map(|permission_arg| permission_arg.operations_for(kind));
                 filters.extend(operations.map(|operation| Filter { operation: Some(operation), ..filter.clone() }));
             }
         }
@@ -283,17 +284,17 @@ fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], fo
             )
         });
     if format == Format::Json {
-        return formatted.into_iter().try_for_each(|(principal, permission, permissions, resource, host)| {
+        return formatted.into_iter().try_for_each(|(principal, permission, ops, resource, host)| {
             output::json(&json!({
-                "principal": principal, "permission": permission.name(), "operations": permissions, "resource": resource,
+                "principal": principal, "permission": permission.name(), "operations": ops, "resource": resource,
                 "host": host,
             }))
         });
     }
     let rows: Vec<Vec<String>> = formatted
-        .map(|(principal, permission, permissions, resource, host)| {
-            vec![principal.into(), permission.to_string(), permissions, resource, host.into()]
+        .map(|(principal, permission, ops, resource, host)| {
+            vec![principal.into(), permission.to_string(), ops, resource, host.into()]
         })
         .collect();
-    output::table(&["PRINCIPAL", "", "OPERATIONS", "RESOURCE", "HOST"], &rows)
+    output::table(&["PRINCIPAL", "PERMISSION", "OPERATIONS", "RESOURCE", "HOST"], &rows)
 }

@@ -246,7 +246,7 @@ fn feature_row(feature: &FeatureLevel) -> Vec<String> {
     vec![feature.name.clone(), feature.finalized.map(|level| level.to_string()).unwrap_or_default(), supported]
 }
 
-fn feature_as_json(feature: &FeatureLevel) -> Value {
+fn feature_to_json(feature: &FeatureLevel) -> Value {
     json!({
         "name": feature.name, "finalized": feature.finalized,
         "supported": feature.supported.map(|(min, max)| json!([min, max])),

@@ -125,7 +125,10 @@ pub(crate) async fn run(command: Config) -> Result<(), Failure> {
             change(&admin, &resource, &changes).await?;
             match format {
                 Format::Json => output::json(&json!({"resource": resource.to_string(), "changed": changes.len()})),
-                Format::Text => output::print_line(format_args!("changed {} configs of {resource}", changes.len())),
+                Format::Text => output::print_line(format_args!(
+                    "changed {} of {resource}",
+                    output::plural(changes.len(), "config")
+                )),
             }
         }
     }
@@ -139,7 +142,7 @@ pub(crate) async fn change(
 ) -> Result<(), Failure> {
     admin.alter_configs(resource, changes).await?;
     let set = changes.iter().filter_map(|(name, value)| Some((&**name, value.as_deref()?)));
-    unimplemented_configs::warn(admin, resource, set).await
+    unimplemented_configs::warn_if_unimplemented(admin, resource, set).await
 }
 
 async fn get(

@@ -12,7 +12,7 @@ use cli_common::examples;
 use cli_common::options::{Connection, Format};
 use cli_common::output::Failure;
 use client::Isolation;
-use consume_loop::ConsumeProgress;
+use consume_loop::ConsumeLoop;
 use print::{LineOptions, Printer};
 
 /// Number of output bytes buffered before writing.
@@ -109,9 +109,9 @@ impl ConsumeArgs {
 
 pub(crate) async fn run(command: ConsumeArgs) -> Result<(), Failure> {
     let client = command.connection.connect().await?;
-    let printer = command.printer()?.with_decoder(command.decoding.build(&client).await?);
+    let printer = command.printer()?.with_decoder(command.decoding.build_decoder(&client).await?);
     match &command.share {
         Some(group) => share_group::run(&client, &command, group, &printer).await,
-        None => ConsumeProgress::start(&client, &command).await?.run(&printer).await,
+        None => ConsumeLoop::start(&client, &command).await?.run(&printer).await,
     }
 }

@@ -12,7 +12,7 @@ use clap::Args;
 use cli_common::options::{LogOptions, parse_name_value};
 use cli_common::output::{Failure, format_thousands, print_line, size};
 use cli_common::shell_command;
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use config::Properties;
 use indicatif::{ProgressBar, ProgressStyle};
 use nodes::{NodeKillReport, Nodes, run_on_thread};
@@ -184,7 +184,7 @@ fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Fai
     let bootstrap = nodes.bootstrap();
     print_line(format_args!("{count} nodes are running at {bootstrap}\n"))?;
     let plan = Plan { replicas: 3, ..plan(command, &bootstrap) };
-    let report = || tracing::info!("the demo nodes are running, each in its own process");
+    let log_status = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
         let (rides, killed) = nodes.run_with_node_kill(&plan).await?;
         let played = run_on_thread("demo", move || run_remaining_scenarios(&plan, rides))?
@@ -192,7 +192,7 @@ fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Fai
             .map_err(nodes::internal_error)??;
         Ok::<_, Failure>((played, killed))
     };
-    let outcome = super::server::run_until_signal(report, job)?;
+    let outcome = super::server::run_until_signal(log_status, job)?;
     let (played, killed) = outcome.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??;
     print_results(&played, Some(&killed))?;
     if command.once {
@@ -201,7 +201,7 @@ fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Fai
     let first = bootstrap.split(',').next().unwrap_or(&bootstrap);
     let (console, url) = start_demo_console(&bootstrap)?;
     print_next_steps(&command.topic, first, &url)?;
-    super::server::run_until_signal(report, std::future::pending::<()>()).map(|_| drop(console))
+    super::server::run_until_signal(log_status, std::future::pending::<()>()).map(|_| drop(console))
 }
 
 /// The results of the demo.
@@ -303,8 +303,8 @@ fn plan(command: &DemoArgs, bootstrap: &str) -> Plan {
         partitions: command.partitions,
         records: command.records,
         producers: command.producers as usize,
-        consumers: command.consumers as usize,
-        start_ms: now_millis().unsigned_abs(),
+        consumer_count: command.consumers as usize,
+        start_ms: now_ms().unsigned_abs(),
         replicas: 1,
         configs: &[],
         progress: progress_bar(command.records),
@@ -324,9 +324,9 @@ fn print_results(
     DemoResults { rides, event: (key, value), group, accounts }: &DemoResults,
     killed: Option<&NodeKillReport>,
 ) -> Result<(), Failure> {
-    let report = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
+    let print_row = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
     let per_second = |count: u64, seconds: f64| (count as f64 / seconds.max(1e-9)) as u64;
-    report(
+    print_row(
         "sent",
         format!(
             "{} rides in {:.2} s: {} per second, {}/s",
@@ -336,10 +336,10 @@ fn print_results(
             size(per_second(rides.bytes, rides.produce_seconds))
         ),
     )?;
-    report("sample", format!("{key}: {value}"))?;
+    print_row("sample", format!("{key}: {value}"))?;
     if let Some(NodeKillReport { node, events_before_kill, max_ack_gap }) = killed {
         let (events_before_kill, max_ack_gap) = (format_thousands(*events_before_kill), max_ack_gap.as_millis());
-        report(
+        print_row(
             "killed",
             format!(
                 "node {node} was killed after {events_before_kill} rides: no partition paused for longer than {max_ack_gap} ms"
@@ -347,12 +347,12 @@ fn print_results(
         )?;
     }
     let read = format!("verified {} records in {:.2} s: all intact and in order", rides.records, rides.consume_seconds);
-    report("read", if killed.is_some() { read + ", none lost" } else { read })?;
-    report(
+    print_row("read", if killed.is_some() { read + ", none lost" } else { read })?;
+    print_row(
         "lag",
         format!("group {} has read half of them: {} remaining", group.name, format_thousands(group.lag.unsigned_abs())),
     )?;
-    report(
+    print_row(
         "rebalance",
         format!(
             "a second consumer joined that group: {} partitions moved to it within {} ms, {} stayed where they were",
@@ -361,7 +361,7 @@ fn print_results(
             group.retained_partitions
         ),
     )?;
-    report(
+    print_row(
         "money",
         format!(
             "moved in {} transactions, {} of them aborted midway: read_committed consumers always see the same total",

@@ -8,7 +8,7 @@ use clap::Args;
 use cli_common::examples;
 use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure, size};
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::{Admin, Client};
 use serde_json::json;
 use std::path::PathBuf;
@@ -95,9 +95,9 @@ async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failu
 
 /// Checks for clock skew. The active controller reports its current time as its own last fetch timestamp.
 async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
-    let sent_ms = now_millis();
+    let sent_ms = now_ms();
     let quorum = admin.describe_quorum().await?;
-    let received_ms = now_millis();
+    let received_ms = now_ms();
     let leader = quorum.voters.iter().find(|voter| voter.node_id == quorum.leader_id && voter.last_fetch_ms > 0);
     let Some(leader) = leader else { return Ok(None) };
     let skew_ms = clock_skew_ms(sent_ms, received_ms, leader.last_fetch_ms);
@@ -129,14 +129,18 @@ async fn check_disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
                 let fix = "check the node's log and the disk, fix the problem, and restart the node";
                 findings.push(Finding::error(subject, format!("offline: {error}"), fix));
             } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < MIN_FREE_DISK_RATIO * dir.total_bytes as f64 {
-                findings.push(nearly_full(subject, dir.usable_bytes.unsigned_abs(), dir.total_bytes.unsigned_abs()));
+                findings.push(nearly_full_disk_finding(
+                    subject,
+                    dir.usable_bytes.unsigned_abs(),
+                    dir.total_bytes.unsigned_abs(),
+                ));
             }
         }
     }
     Ok(findings)
 }
 
-fn nearly_full(subject: String, free: u64, total: u64) -> Finding {
+fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
     let cause = format!("only {} of {} is free; produce requests fail when the disk is full", size(free), size(total));
     let fix = "find large topics with `thalweg topic describe`, then run `thalweg topic trim`, lower their retention, or \
          add a disk";
@@ -172,7 +176,7 @@ fn print_findings(findings: &[Finding], format: Format) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::{clock_skew_ms, nearly_full};
+    use super::{clock_skew_ms, nearly_full_disk_finding};
 
     #[test]
     fn remote_time_within_round_trip_is_not_skew() {
@@ -187,7 +191,7 @@ mod tests {
 
     #[test]
     fn nearly_full_disk_uses_human_readable_sizes() {
-        let finding = nearly_full("log dir /d of broker 1".to_owned(), 1 << 30, 100 << 30);
+        let finding = nearly_full_disk_finding("log dir /d of broker 1".to_owned(), 1 << 30, 100 << 30);
         assert_eq!(finding.cause, "only 1.0 GiB of 100.0 GiB is free; produce requests fail when the disk is full");
     }
 }

@@ -164,7 +164,9 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[reset::Topic], for
     })?;
     match format {
         Format::Json => output::json(&json!({"group": group, "deleted_offsets": partitions.len()})),
-        Format::Text => output::print_line(format_args!("deleted the offsets of {} partitions", partitions.len())),
+        Format::Text => {
+            output::print_line(format_args!("deleted the offsets of {}", output::plural(partitions.len(), "partition")))
+        }
     }
 }
 
@@ -176,7 +178,7 @@ async fn delete_share_offsets(
     format: Format,
 ) -> Result<(), Failure> {
     let Some(names) =
-        topics.iter().map(reset::Topic::whole_topic).collect::<Option<std::collections::BTreeSet<String>>>()
+        topics.iter().map(reset::Topic::name_if_all_partitions).collect::<Option<std::collections::BTreeSet<String>>>()
     else {
         return Err(Failure::msg(format_args!(
             "{group} is a share group: offsets can only be deleted for whole topics, not partitions"
@@ -185,7 +187,9 @@ async fn delete_share_offsets(
     admin.delete_share_offsets(group, &names).await.map_err(|error| explain_group_error(group, error))?;
     match format {
         Format::Json => output::json(&json!({"group": group, "deleted_topics": names.len()})),
-        Format::Text => output::print_line(format_args!("deleted the offsets of {} topics", names.len())),
+        Format::Text => {
+            output::print_line(format_args!("deleted the offsets of {}", output::plural(names.len(), "topic")))
+        }
     }
 }
 

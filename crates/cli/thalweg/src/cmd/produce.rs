@@ -12,7 +12,7 @@ use cli_common::examples;
 use cli_common::options::{Connection, Format, parse_name_value};
 use cli_common::output::{self, Failure, Progress};
 use cli_common::signals::ShutdownSignals;
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::{Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 pub(crate) use producer_options::ProducerArgs;
 use record::Header;
@@ -118,7 +118,7 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
     let options = command.producer_args.producer_options(BATCH_BYTES, command.connection.timeout())?;
     let client = command.connection.connect().await?;
     let options = ProducerOptions { transactional: command.transaction.then(transactional), ..options };
-    let encoder = command.encoding.build(&client, &command.topic).await?;
+    let encoder = command.encoding.build_encoder(&client, &command.topic).await?;
     let producer = Producer::new(client, options).await?;
     let interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
     let mut progress = Progress::new("sent", !interactive);
@@ -127,7 +127,7 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
     let mut lines = LineSender { command: &command, encoder, separator, headers, line_number: 0 };
     let sending = lines.send_all(&producer, &mut progress);
     if command.transaction {
-        in_transaction(&producer, sending).await?;
+        run_in_transaction(&producer, sending).await?;
     } else {
         sending.await?;
     }
@@ -141,7 +141,7 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
 /// Runs `sending` in a transaction and commits it, or aborts on failure. A transaction left open would block
 /// `read_committed` consumers until it times out. A signal interrupts sending, but does not stop the commit once
 /// everything is sent.
-async fn in_transaction(
+async fn run_in_transaction(
     producer: &Producer,
     sending: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
@@ -169,7 +169,7 @@ async fn in_transaction(
 
 /// Returns a transactional ID unique to this process, so that concurrent commands do not fence each other.
 fn transactional() -> TransactionOptions {
-    let id = format!("thalweg-produce-{}-{}", now_millis(), std::process::id());
+    let id = format!("thalweg-produce-{}-{}", now_ms(), std::process::id());
     TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }
 }
 
@@ -187,7 +187,7 @@ impl LineSender<'_> {
     /// Sends all input lines and waits until they are appended.
     async fn send_all(&mut self, producer: &Producer, progress: &mut Progress) -> Result<(), Failure> {
         let file = &self.command.file;
-        let mut blocks = start_reading(file)?;
+        let mut blocks = spawn_reader(file)?;
         while let Some(block) = blocks.recv().await {
             let block = block.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
             let lines = block.strip_suffix(b"\n").unwrap_or(&block).split(|byte| *byte == b'\n');
@@ -205,7 +205,7 @@ impl LineSender<'_> {
         producer: &Producer,
         lines: impl Iterator<Item = &'b [u8]>,
     ) -> Result<u64, Failure> {
-        let now = now_millis();
+        let now = now_ms();
         let partition = match self.command.partition {
             Some(TargetPartition::Fixed(partition)) => Some(partition),
             Some(TargetPartition::FromInput) | None => None,
@@ -253,7 +253,7 @@ impl LineSender<'_> {
                 key: written.0.as_deref().or(key),
                 value: written.1.as_deref().or(value),
                 headers: &headers,
-                timestamp_ms: read.timestamp_ms.unwrap_or_else(now_millis),
+                timestamp_ms: read.timestamp_ms.unwrap_or_else(now_ms),
             };
             producer.send(&self.command.topic, &record).await?;
             records += 1;
@@ -290,7 +290,7 @@ pub(crate) fn unescape(text: &str) -> String {
 type Block = io::Result<Vec<u8>>;
 
 /// Starts a thread that reads blocks of complete lines.
-fn start_reading(file: &PathBuf) -> Result<mpsc::Receiver<Block>, Failure> {
+fn spawn_reader(file: &PathBuf) -> Result<mpsc::Receiver<Block>, Failure> {
     let input: Box<dyn Read + Send> = if file.as_os_str() == "-" {
         Box::new(io::stdin())
     } else {
@@ -306,7 +306,7 @@ fn start_reading(file: &PathBuf) -> Result<mpsc::Receiver<Block>, Failure> {
 
 /// Splits the input into blocks at line ends. The last block may lack a trailing newline.
 fn read_blocks(mut input: impl Read, mut send: impl FnMut(Block) -> bool) {
-    let mut held: Vec<u8> = Vec::with_capacity(BLOCK_BYTES);
+    let mut buffer: Vec<u8> = Vec::with_capacity(BLOCK_BYTES);
     let mut chunk = vec![0; BLOCK_BYTES];
     loop {
         let read = match input.read(&mut chunk) {
@@ -320,21 +320,21 @@ fn read_blocks(mut input: impl Read, mut send: impl FnMut(Block) -> bool) {
         };
         match chunk[..read].iter().rposition(|byte| *byte == b'\n') {
             Some(end) => {
-                held.extend_from_slice(&chunk[..=end]);
+                buffer.extend_from_slice(&chunk[..=end]);
                 let rest = chunk[end + 1..read].to_vec();
-                if !send(Ok(std::mem::replace(&mut held, rest))) {
+                if !send(Ok(std::mem::replace(&mut buffer, rest))) {
                     return;
                 }
             }
-            None if held.len() + read > MAX_LINE_BYTES => {
+            None if buffer.len() + read > MAX_LINE_BYTES => {
                 send(Err(io::Error::other(format!("a line is longer than {MAX_LINE_BYTES} bytes"))));
                 return;
             }
-            None => held.extend_from_slice(&chunk[..read]),
+            None => buffer.extend_from_slice(&chunk[..read]),
         }
     }
-    if !held.is_empty() {
-        send(Ok(held));
+    if !buffer.is_empty() {
+        send(Ok(buffer));
     }
 }
 

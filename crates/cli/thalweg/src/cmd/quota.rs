@@ -111,9 +111,9 @@ async fn list(admin: &Admin, format: Format) -> Result<(), Failure> {
     let quotas = admin.quotas().await?;
     if format == Format::Json {
         return quotas.iter().try_for_each(|(entity, values)| {
-            let entity_spec: Map<String, Value> =
+            let entity_json: Map<String, Value> =
                 entity.iter().map(|(kind, name)| (kind.clone(), json!(name))).collect();
-            output::json(&json!({ "entity": entity_spec, "quotas": values }))
+            output::json(&json!({ "entity": entity_json, "quotas": values }))
         });
     }
     if quotas.is_empty() {

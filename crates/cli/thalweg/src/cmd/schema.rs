@@ -174,7 +174,7 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
         }
         Schema::Check { source, .. } => check(&schema_registry::load(&client).await?, &source),
         Schema::Diff { subject, old, new, .. } => diff::run(&schema_registry::load(&client).await?, &subject, old, new),
-        Schema::Compatibility { subject, level, .. } => compatibility(&client, subject, level).await,
+        Schema::Compatibility { subject, level, .. } => get_or_set_compatibility(&client, subject, level).await,
         Schema::Delete { subject, which, permanent, .. } => {
             let change_to = match which {
                 Some(version) => Change::DeleteVersion { subject: subject.clone(), version, permanent },
@@ -246,7 +246,11 @@ fn check(state: &State, source: &Source) -> Result<(), Failure> {
     }
 }
 
-async fn compatibility(client: &Client, subject: Option<String>, level: Option<String>) -> Result<(), Failure> {
+async fn get_or_set_compatibility(
+    client: &Client,
+    subject: Option<String>,
+    level: Option<String>,
+) -> Result<(), Failure> {
     // A level without a subject applies to all subjects.
     let is_level = |word: &String| schema_formats::registry::Level::parse(word).is_some();
     let (subject, level) = match (subject, level) {

@@ -50,7 +50,7 @@ pub(crate) fn run(command: &Security) -> Result<(), Failure> {
     match command {
         Security::Init(init) => run_init(init),
         Security::User { name, dir } => {
-            let dir = absolute(dir)?;
+            let dir = absolute_path(dir)?;
             let authority = CertificateAuthority::load(&dir)?;
             // Any one node is enough to discover the others.
             let bootstrap = std::fs::read_to_string(dir.join(files::BOOTSTRAP)).unwrap_or_default();
@@ -61,7 +61,7 @@ pub(crate) fn run(command: &Security) -> Result<(), Failure> {
 
 fn run_init(init: &Init) -> Result<(), Failure> {
     std::fs::create_dir_all(&init.dir).map_err(|error| Failure::msg(format!("{}: {error}", init.dir.display())))?;
-    let dir = absolute(&init.dir)?;
+    let dir = absolute_path(&init.dir)?;
     if dir.join(authority::KEY).exists() {
         let name = dir.display();
         return Err(Failure::msg(format!(
@@ -96,7 +96,7 @@ fn create_user(dir: &Path, authority: &CertificateAuthority, name: &str, bootstr
 
 /// Returns the absolute path. Java resolves relative paths against the working directory, not the config file's
 /// directory.
-fn absolute(dir: &Path) -> Result<PathBuf, Failure> {
+fn absolute_path(dir: &Path) -> Result<PathBuf, Failure> {
     std::fs::canonicalize(dir).map_err(|error| Failure::msg(format!("{}: {error}", dir.display())))
 }
 

@@ -103,8 +103,9 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = Child::attach()?;
     let mut settings = Properties::default();
-    child.launch.settings.iter().for_each(|(name, value)| settings.set(name, value));
-    let services = ServiceLauncher { access: child.launch.access.clone(), auth_config: child.auth_config()?, settings };
+    child.launch_config.settings.iter().for_each(|(name, value)| settings.set(name, value));
+    let services =
+        ServiceLauncher { access: child.launch_config.access.clone(), auth_config: child.auth_config()?, settings };
     let mut take = |port| child.take_listener(port, child.limits());
     let running = [
         take(Port::SchemaRegistry)?.map(|listener| services.schema_registry(listener)),

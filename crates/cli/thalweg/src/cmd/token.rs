@@ -107,7 +107,7 @@ fn print_created_token(token: &DelegationToken, format: Format) -> Result<(), Fa
     let DelegationToken { id, owner, expiry_timestamp_ms, max_timestamp_ms, .. } = token;
     let secret = STANDARD.encode(&token.hmac);
     if format == Format::Json {
-        let mut json = as_json(token);
+        let mut json = token_to_json(token);
         json["hmac"] = Value::String(secret);
         return output::json(&json);
     }
@@ -119,7 +119,7 @@ fn print_created_token(token: &DelegationToken, format: Format) -> Result<(), Fa
     ))
 }
 
-fn as_json(token: &DelegationToken) -> Value {
+fn token_to_json(token: &DelegationToken) -> Value {
     json!({
         "id": token.id,
         "owner": token.owner,
@@ -134,7 +134,7 @@ fn as_json(token: &DelegationToken) -> Value {
 async fn list(admin: &Admin, owners: &[String], format: Format) -> Result<(), Failure> {
     let tokens = admin.tokens(Some(owners).filter(|owners| !owners.is_empty())).await?;
     if format == Format::Json {
-        return tokens.iter().try_for_each(|token| output::json(&as_json(token)));
+        return tokens.iter().try_for_each(|token| output::json(&token_to_json(token)));
     }
     if tokens.is_empty() {
         output::print_empty_notice(format, "no tokens found that you are authorized to describe");

@@ -296,8 +296,12 @@ async fn create(
     };
     if !validate_only {
         let resource = ConfigResource::Topic(new.name.clone());
-        unimplemented_configs::warn(admin, &resource, new.configs.iter().map(|(name, value)| (&**name, &**value)))
-            .await?;
+        unimplemented_configs::warn_if_unimplemented(
+            admin,
+            &resource,
+            new.configs.iter().map(|(name, value)| (&**name, &**value)),
+        )
+        .await?;
     }
     let value = json!({
         "topic": new.name, "created": !validate_only, "id": created.id.to_string(),
@@ -305,7 +309,11 @@ async fn create(
     });
     let verb = if validate_only { "would create" } else { "created" };
     let shape = match created.partitions {
-        0.. => format!(" with {} partitions, {} replicas each", created.partitions, created.replication_factor),
+        0.. => format!(
+            " with {}, replication factor {}",
+            output::plural(created.partitions, "partition"),
+            created.replication_factor
+        ),
         _ => String::new(),
     };
     print_result(format, value, &format!("{verb} topic {}{shape}", new.name))

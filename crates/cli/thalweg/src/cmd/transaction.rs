@@ -5,7 +5,7 @@ use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
-use cli_common::time::{format_millis, now_millis, parse_duration_millis};
+use cli_common::time::{format_millis, now_ms, parse_duration_millis};
 use client::{
     Admin, HangingTransaction, Producer, ProducerDescription, ProducerOptions, TransactionDescription,
     TransactionOptions,
@@ -238,12 +238,12 @@ async fn find_hanging(
         topic.partitions.iter().map(|partition| (name.clone(), partition.partition)).collect::<Vec<_>>()
     });
     let partitions: Vec<(String, i32)> = partitions.collect();
-    let found = admin.hanging_transactions(&partitions, now_millis() - older_ms).await?;
+    let found = admin.find_hanging_transactions(&partitions, now_ms() - older_ms).await?;
     for one in found.iter().filter(|_| abort) {
         admin.abort_in_partition(one).await?;
     }
     if format == Format::Json {
-        return found.iter().try_for_each(|one| output::json(&hanging_as_json(one, abort)));
+        return found.iter().try_for_each(|one| output::json(&hanging_to_json(one, abort)));
     }
     if found.is_empty() {
         return output::print_line("no hanging transactions found");
@@ -259,7 +259,7 @@ async fn find_hanging(
     }
 }
 
-fn hanging_as_json(one: &HangingTransaction, aborted: bool) -> Value {
+fn hanging_to_json(one: &HangingTransaction, aborted: bool) -> Value {
     let ProducerDescription { producer_id, producer_epoch, last_timestamp_ms, transaction_start_offset, .. } =
         &one.producer;
     json!({

@@ -6,7 +6,7 @@ use config::{ConfigSupport, Row};
 
 /// Warns about configs in `set` that have no effect. This applies only to Thalweg clusters, which are recognized by a
 /// config that Kafka does not have.
-pub(crate) async fn warn(
+pub(crate) async fn warn_if_unimplemented(
     admin: &Admin,
     resource: &ConfigResource,
     set: impl Iterator<Item = (&str, &str)>,

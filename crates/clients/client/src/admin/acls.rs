@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// A quota entity: pairs of entity type, such as `user`, and name. A name of `None` means the default entity.
 pub type QuotaEntity = Vec<(String, Option<String>)>;
 
-fn borrowed(text: &str) -> Cow<'_, str> {
+fn to_cow(text: &str) -> Cow<'_, str> {
     Cow::Borrowed(text)
 }
 
@@ -41,7 +41,7 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn topic_permissions(&self, names: &[&str]) -> Result<Vec<AuthorizedOperations>, Error> {
+    pub async fn topic_authorized_operations(&self, names: &[&str]) -> Result<Vec<AuthorizedOperations>, Error> {
         let topics = names
             .iter()
             .map(|name| MetadataRequestTopic { name: Some(Cow::Borrowed(*name)), ..MetadataRequestTopic::default() });
@@ -57,11 +57,11 @@ impl Admin {
             let version = channel.negotiate::<MetadataRequest<'_>>(8..=i16::MAX)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            let lookup = |name: &&str| {
+            let request_topic = |name: &&str| {
                 let found = response.topics.iter().find(|topic| topic.name.as_deref() == Some(*name));
                 AuthorizedOperations(found.map_or(0, |topic| topic.topic_authorized_operations))
             };
-            Ok(names.iter().map(lookup).collect())
+            Ok(names.iter().map(request_topic).collect())
         };
         self.client.with_retries("cannot describe authorized operations", attempt).await
     }
@@ -70,7 +70,7 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn cluster_permissions(&self) -> Result<AuthorizedOperations, Error> {
+    pub async fn cluster_authorized_operations(&self) -> Result<AuthorizedOperations, Error> {
         let request =
             DescribeClusterRequest { include_cluster_authorized_operations: true, ..DescribeClusterRequest::default() };
         let attempt = async || {
@@ -116,15 +116,15 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.
     pub async fn acls(&self, filter: &Filter) -> Result<Vec<Acl>, Error> {
-        let requested = deletion(filter);
+        let deletion_filter = deletion(filter);
         let request = DescribeAclsRequest {
-            resource_type_filter: requested.resource_type_filter,
-            resource_name_filter: requested.resource_name_filter,
-            pattern_type_filter: requested.pattern_type_filter,
-            principal_filter: requested.principal_filter,
-            host_filter: requested.host_filter,
-            operation: requested.operation,
-            permission_type: requested.permission_type,
+            resource_type_filter: deletion_filter.resource_type_filter,
+            resource_name_filter: deletion_filter.resource_name_filter,
+            pattern_type_filter: deletion_filter.pattern_type_filter,
+            principal_filter: deletion_filter.principal_filter,
+            host_filter: deletion_filter.host_filter,
+            operation: deletion_filter.operation,
+            permission_type: deletion_filter.permission_type,
             ..DescribeAclsRequest::default()
         };
         let context = "cannot describe ACLs";
@@ -275,10 +275,10 @@ fn deletion(filter: &Filter) -> DeleteAclsFilter<'_> {
     const MATCH_ANY: i8 = 1;
     DeleteAclsFilter {
         resource_type_filter: filter.resource_type.map_or(MATCH_ANY, authorizer::ResourceType::code),
-        resource_name_filter: filter.name.as_deref().map(borrowed),
+        resource_name_filter: filter.name.as_deref().map(to_cow),
         pattern_type_filter: filter.pattern.code(),
-        principal_filter: filter.principal.as_deref().map(borrowed),
-        host_filter: filter.host.as_deref().map(borrowed),
+        principal_filter: filter.principal.as_deref().map(to_cow),
+        host_filter: filter.host.as_deref().map(to_cow),
         operation: filter.operation.map_or(MATCH_ANY, authorizer::Operation::code),
         permission_type: filter.permission.map_or(MATCH_ANY, authorizer::Permission::code),
         ..DeleteAclsFilter::default()

@@ -401,9 +401,9 @@ impl Admin {
         partition: i32,
     ) -> Result<Vec<ProducerDescription>, Error> {
         let context = format!("cannot describe the producers of {topic}-{partition}");
-        let requested =
+        let topic_request =
             TopicRequest { name: Cow::Borrowed(topic), partition_indexes: vec![partition], ..TopicRequest::default() };
-        let request = DescribeProducersRequest { topics: vec![requested], ..DescribeProducersRequest::default() };
+        let request = DescribeProducersRequest { topics: vec![topic_request], ..DescribeProducersRequest::default() };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
         let result = response.topics.first().and_then(|topic| topic.partitions.first());
@@ -426,12 +426,12 @@ impl Admin {
     /// Fails if the broker rejects the request or does not support it (before Kafka 3.3).
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
         let context = "cannot describe the metadata quorum";
-        let requested = describe_quorum_request::TopicData {
+        let topic_data = describe_quorum_request::TopicData {
             topic_name: Cow::Borrowed("__cluster_metadata"),
             partitions: vec![describe_quorum_request::PartitionData::default()],
             ..describe_quorum_request::TopicData::default()
         };
-        let request = DescribeQuorumRequest { topics: vec![requested], ..DescribeQuorumRequest::default() };
+        let request = DescribeQuorumRequest { topics: vec![topic_data], ..DescribeQuorumRequest::default() };
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             let frame = self.client.send(&channel, &request).await?;

@@ -86,8 +86,8 @@ impl Admin {
             partitions += topic.partitions.len();
             let unhealthy = topic.partitions.iter().filter_map(|partition| {
                 let subject = format!("{}-{}", topic.name, partition.partition);
-                let (message, fix) = reason(&topic.name, partition, &serving)?;
-                Some(HealthProblem { subject, reason: message, fix })
+                let (cause, fix) = diagnose_partition(&topic.name, partition, &serving)?;
+                Some(HealthProblem { subject, reason: cause, fix })
             });
             problems.extend(unhealthy);
         }
@@ -105,18 +105,18 @@ fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {
     }
     let newest = quorum.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(0);
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);
-    let reported = behind.map(|voter| {
+    let problems = behind.map(|voter| {
         let reason = match voter.last_caught_up_ms {
             ..=0 => "has not yet caught up with the metadata log".to_owned(),
             at => format!("has lagged behind the metadata log for {} s", (newest - at) / 1_000),
         };
         problem(format!("controller {}", voter.node_id), reason)
     });
-    reported.collect()
+    problems.collect()
 }
 
 /// Returns the cause and fix for an offline or under-replicated partition, or `None` if it is healthy.
-fn reason(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> Option<(String, String)> {
+fn diagnose_partition(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> Option<(String, String)> {
     let missing: Vec<i32> =
         partition.replicas.iter().copied().filter(|replica| !partition.isr.contains(replica)).collect();
     if partition.leader < 0 {
@@ -163,7 +163,7 @@ fn list(nodes: &[i32]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{PartitionMetadata, reason};
+    use super::{PartitionMetadata, diagnose_partition};
     use std::collections::BTreeSet;
 
     #[test]
@@ -177,15 +177,15 @@ mod tests {
             offline: vec![],
         };
         let serving = BTreeSet::from([1, 2]);
-        let message = |partition| reason("t", &partition, &serving);
-        assert_eq!(message(partition(1, &[1, 2, 3])), None);
-        let (reported, fix) = message(partition(1, &[1])).unwrap();
-        assert_eq!(reported, "is under-replicated: broker 3 is offline, broker 2 is still catching up");
+        let diagnose = |partition| diagnose_partition("t", &partition, &serving);
+        assert_eq!(diagnose(partition(1, &[1, 2, 3])), None);
+        let (cause, fix) = diagnose(partition(1, &[1])).unwrap();
+        assert_eq!(cause, "is under-replicated: broker 3 is offline, broker 2 is still catching up");
         assert_eq!(fix, "start broker 3, wait for broker 2");
-        assert!(message(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only broker 3"));
+        assert!(diagnose(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only broker 3"));
         // With eligible leader replicas, the last replica leaves the ISR too.
-        let (reported, fix) = message(partition(-1, &[])).unwrap();
-        assert_eq!(reported, "has no leader: no online replica is known to have all records");
+        let (cause, fix) = diagnose(partition(-1, &[])).unwrap();
+        assert_eq!(cause, "has no leader: no online replica is known to have all records");
         assert!(fix.starts_with("start broker 3; if it is permanently lost"), "{fix}");
     }
 }

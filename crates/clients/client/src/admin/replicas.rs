@@ -91,7 +91,7 @@ impl Admin {
         from: i64,
     ) -> Result<Vec<BatchFingerprint>, Error> {
         let context = format!("cannot read {}-{partition} on broker {node}", topic.name);
-        let requested = FetchPartition {
+        let fetch_partition = FetchPartition {
             partition,
             current_leader_epoch: -1,
             fetch_offset: from,
@@ -106,7 +106,7 @@ impl Admin {
             topics: vec![FetchTopic {
                 topic: Cow::Borrowed(&topic.name),
                 topic_id: topic.id,
-                partitions: vec![requested],
+                partitions: vec![fetch_partition],
                 ..FetchTopic::default()
             }],
             ..FetchRequest::default()

@@ -12,7 +12,7 @@ const EMPTY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The suffix of the topic over which instances of a Thalweg streams application query each other's stores.
-pub const STORE_QUERIES_SUFFIX: &str = "-store-questions";
+pub const STORE_QUERIES_SUFFIX: &str = "-store-queries";
 
 /// The suffixes of an application's internal topics, here and in Kafka Streams.
 const INTERNAL_TOPIC_SUFFIXES: [&str; 5] = [

@@ -67,17 +67,17 @@ impl Admin {
         };
         // Not retried: if the response was lost, the token may have been created.
         let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
-        let created = frame.decode()?;
-        Error::check("cannot create a delegation token", created.error_code, None)?;
+        let response = frame.decode()?;
+        Error::check("cannot create a delegation token", response.error_code, None)?;
         Ok(DelegationToken {
-            id: created.token_id.into_owned(),
-            hmac: created.hmac.into_owned(),
-            owner: created.principal_name.into_owned(),
-            requester: created.token_requester_principal_name.into_owned(),
+            id: response.token_id.into_owned(),
+            hmac: response.hmac.into_owned(),
+            owner: response.principal_name.into_owned(),
+            requester: response.token_requester_principal_name.into_owned(),
             renewers: renewers.to_vec(),
-            issue_timestamp_ms: created.issue_timestamp_ms,
-            expiry_timestamp_ms: created.expiry_timestamp_ms,
-            max_timestamp_ms: created.max_timestamp_ms,
+            issue_timestamp_ms: response.issue_timestamp_ms,
+            expiry_timestamp_ms: response.expiry_timestamp_ms,
+            max_timestamp_ms: response.max_timestamp_ms,
         })
     }
 

@@ -134,7 +134,7 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if a leader or coordinator does not respond.
-    pub async fn hanging_transactions(
+    pub async fn find_hanging_transactions(
         &self,
         partitions: &[(String, i32)],
         before_ms: i64,

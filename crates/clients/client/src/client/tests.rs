@@ -18,14 +18,14 @@ async fn unreachable_advertised_address_fails_immediately() {
         async |client, _| {
             let started = Instant::now();
             let topic = NewTopic { name: "new".to_owned(), ..NewTopic::default() };
-            let rejected = Admin::new(client.clone())
+            let result = Admin::new(client.clone())
                 .create_topic(&topic, false)
                 .await
                 .expect_err("the advertised address should be unreachable");
-            let Error::AdvertisedUnreachable(advertised) = &rejected else { panic!("{rejected}") };
+            let Error::AdvertisedUnreachable(advertised) = &result else { panic!("{result}") };
             assert_eq!((advertised.broker, &*advertised.address), (1, &*address.to_string()));
             assert_ne!(advertised.metadata_source, advertised.address);
-            let sentence = rejected.to_string();
+            let sentence = result.to_string();
             assert!(
                 sentence.contains("broker 1 advertises 127.0.0.1:") && sentence.contains("advertised.listeners"),
                 "{sentence}"

@@ -44,7 +44,7 @@ impl IdleWaitRegistration {
     }
 
     /// Returns when there may be something to fetch.
-    pub(crate) fn new_data(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn wait_for_new_data(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stage = self.stage.clone();
         async move {
             // An error means that the wait has ended. The consumer fetches again in that case too.
@@ -71,7 +71,7 @@ pub(crate) async fn run_shared_fetch(client: Client, group: Group) {
         let options = ConsumerOptions { isolation, max_bytes: 1, ..ConsumerOptions::default() };
         let request = fetch_request(&options, topics, MAX_FETCH_WAIT);
         let response = fetch(&client, *pool, node, request, MAX_FETCH_WAIT).await;
-        match response.and_then(|frame| new_data(&frame, &ids, isolation)) {
+        match response.and_then(|frame| parse_end_offsets(&frame, &ids, isolation)) {
             Ok(ends) => client.idle_waits().notify_new_data(group, &ends),
             Err(error) => {
                 tracing::debug!(%error, "shared fetch from node {node} failed; consumers will fetch individually");
@@ -83,7 +83,7 @@ pub(crate) async fn run_shared_fetch(client: Client, group: Group) {
 }
 
 /// Returns each partition's end offset under `isolation`, or `i64::MAX` for a partition with an error.
-pub(crate) fn new_data(
+pub(crate) fn parse_end_offsets(
     frame: &ResponseFrame<FetchRequest<'static>>,
     ids: &BTreeMap<Uuid, Arc<str>>,
     isolation: Isolation,

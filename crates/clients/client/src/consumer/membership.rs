@@ -358,7 +358,7 @@ impl Membership {
             ))
         })?;
         let partitions =
-            assigned.assigned_partitions.into_iter().map(|entry| (entry.topic.into_owned(), entry.partitions));
+            assigned.assigned_partitions.into_iter().map(|topic| (topic.topic.into_owned(), topic.partitions));
         let user_data = assigned.user_data.map(Cow::into_owned).unwrap_or_default();
         Ok(Assignment { partitions: partitions.collect(), user_data })
     }
@@ -440,8 +440,8 @@ impl Membership {
 
 /// Encodes a member's assignment for SyncGroup.
 fn assignment((member, share): (String, Assignment)) -> Result<SyncGroupRequestAssignment<'static>, Error> {
-    let entry = |(topic, partitions)| TopicPartition { topic: Cow::Owned(topic), partitions };
-    let assigned_partitions = share.partitions.into_iter().map(entry).collect();
+    let to_topic_partition = |(topic, partitions)| TopicPartition { topic: Cow::Owned(topic), partitions };
+    let assigned_partitions = share.partitions.into_iter().map(to_topic_partition).collect();
     let user_data = Some(share.user_data).filter(|bytes| !bytes.is_empty()).map(Cow::Owned);
     let value = ConsumerProtocolAssignment { assigned_partitions, user_data };
     let bytes = consumer_protocol::assignment_bytes(&value, CONSUMER_PROTOCOL_VERSION)

@@ -88,13 +88,13 @@ impl Client {
     ) -> Result<Vec<((&'p str, i32), i64)>, Error> {
         let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
         for (topic, partition) in topic_partitions {
-            let requested =
+            let request_partition =
                 ListOffsetsPartition { partition_index: *partition, timestamp, ..ListOffsetsPartition::default() };
             match topics.last_mut().filter(|last| last.name == *topic) {
-                Some(last) => last.partitions.push(requested),
+                Some(last) => last.partitions.push(request_partition),
                 None => topics.push(ListOffsetsTopic {
                     name: Cow::Borrowed(topic),
-                    partitions: vec![requested],
+                    partitions: vec![request_partition],
                     ..ListOffsetsTopic::default()
                 }),
             }
@@ -106,9 +106,9 @@ impl Client {
         let mut found = Vec::new();
         for topic in &response.topics {
             for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
-                let requested =
+                let request_partition =
                     topic_partitions.binary_search_by(|known| known.cmp(&(&*topic.name, one.partition_index)));
-                found.extend(requested.ok().map(|at| (topic_partitions[at], one.offset)));
+                found.extend(request_partition.ok().map(|at| (topic_partitions[at], one.offset)));
             }
         }
         Ok(found)

@@ -199,8 +199,8 @@ impl StreamsMembership {
             now + if is_eager { self.interval.min(FAST_HEARTBEAT_INTERVAL) } else { self.interval };
     }
 
-    fn error_context(&self, context: &str) -> String {
-        format!("cannot {context} streams group {}", self.options.group)
+    fn error_context(&self, action: &str) -> String {
+        format!("cannot {action} streams group {}", self.options.group)
     }
 
     async fn channel(&mut self) -> Result<Channel, Error> {
@@ -308,17 +308,19 @@ impl StreamsMembership {
 fn listed(tasks: &BTreeSet<StreamsTask>) -> Vec<TaskIds<'static>> {
     let mut listed: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
     tasks.iter().for_each(|(subtopology, partition)| listed.entry(subtopology).or_default().push(*partition));
-    let entry = |(id, partitions): (&String, _)| TaskIds {
+    let to_task_ids = |(id, partitions): (&String, _)| TaskIds {
         subtopology_id: Cow::Owned(id.clone()),
         partitions,
         ..TaskIds::default()
     };
-    listed.into_iter().map(entry).collect()
+    listed.into_iter().map(to_task_ids).collect()
 }
 
 fn tasks(listed: Option<&[response::TaskIds<'_>]>) -> BTreeSet<StreamsTask> {
     let listed = listed.unwrap_or_default().iter();
     listed
-        .flat_map(|entry| entry.partitions.iter().map(|partition| (entry.subtopology_id.to_string(), *partition)))
+        .flat_map(|task_ids| {
+            task_ids.partitions.iter().map(|partition| (task_ids.subtopology_id.to_string(), *partition))
+        })
         .collect()
 }

@@ -16,18 +16,18 @@ fn batch(options: BatchOptions, values: &[&str]) -> Vec<u8> {
     builder.build()
 }
 
-fn collect(records: &PartitionRecords, out: &mut Vec<(i64, String)>) -> Result<(), Error> {
+fn collect_records(records: &PartitionRecords, out: &mut Vec<(i64, String)>) -> Result<(), Error> {
     records.for_each(&mut |record| {
         out.push((record.offset.0, String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned()));
         ControlFlow::Continue(())
     })
 }
 
-async fn read_to(consumer: &mut Consumer, end: i64) -> Result<Vec<(i64, String)>, Error> {
+async fn read_until_offset(consumer: &mut Consumer, end: i64) -> Result<Vec<(i64, String)>, Error> {
     let mut out = Vec::new();
     while consumer.position(TOPIC, 0).expect("the partition should be assigned") < end {
         for records in consumer.poll().await? {
-            collect(&records, &mut out)?;
+            collect_records(&records, &mut out)?;
         }
     }
     Ok(out)
@@ -52,7 +52,7 @@ async fn reads_all_codecs_in_order_despite_small_fetches_and_disconnects() {
         let options = ConsumerOptions { partition_bytes: 100, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client, options);
         assert_eq!(consumer.assign(TOPIC, 0, Start::Earliest).await.expect("the partition should be assigned"), 0);
-        let read = read_to(&mut consumer, 15).await.expect("reads");
+        let read = read_until_offset(&mut consumer, 15).await.expect("reads");
         assert_eq!(read.iter().map(|(offset, _)| *offset).collect::<Vec<_>>(), (0..15).collect::<Vec<_>>());
         assert_eq!(read[14].1, "zstd 4");
         assert_eq!(consumer.end(TOPIC, 0), Some(15));
@@ -65,7 +65,7 @@ async fn reads_from_position_inside_batch() {
     with_broker(1, fill_partitions, async |client, _| {
         let mut consumer = Consumer::new(client, ConsumerOptions::default());
         consumer.assign(TOPIC, 0, Start::Offset(12)).await.expect("the partition should be assigned");
-        let read = read_to(&mut consumer, 15).await.expect("reads");
+        let read = read_until_offset(&mut consumer, 15).await.expect("reads");
         assert_eq!(read.iter().map(|(offset, _)| *offset).collect::<Vec<_>>(), [12, 13, 14]);
     })
     .await;
@@ -80,12 +80,12 @@ async fn out_of_range_position_fails_or_resets_as_configured() {
     with_broker(1, prepare, async |client, _| {
         let mut strict = Consumer::new(client.clone(), ConsumerOptions::default());
         strict.assign(TOPIC, 0, Start::Offset(1)).await.expect("the partition should be assigned");
-        let error = read_to(&mut strict, 15).await.expect_err("the offset should be out of range");
+        let error = read_until_offset(&mut strict, 15).await.expect_err("the offset should be out of range");
         assert_eq!(error.to_string(), "cannot read t-0 at offset 1: OFFSET_OUT_OF_RANGE");
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
         let mut lenient = Consumer::new(client, options);
         lenient.assign(TOPIC, 0, Start::Offset(1)).await.expect("the partition should be assigned");
-        assert_eq!(read_to(&mut lenient, 15).await.expect("reads")[0].0, 3);
+        assert_eq!(read_until_offset(&mut lenient, 15).await.expect("reads")[0].0, 3);
     })
     .await;
 }
@@ -125,7 +125,7 @@ async fn read_committed_skips_aborted_records() {
             let mut consumer =
                 Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
             consumer.assign(TOPIC, 0, Start::Earliest).await.expect("the partition should be assigned");
-            let read = read_to(&mut consumer, 7).await.expect("reads");
+            let read = read_until_offset(&mut consumer, 7).await.expect("reads");
             assert_eq!(read.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>(), expected);
         }
     })
@@ -142,7 +142,8 @@ async fn flipped_bit_is_reported_as_corruption() {
     with_broker(1, prepare, async |client, _| {
         let mut consumer = Consumer::new(client, ConsumerOptions::default());
         consumer.assign(TOPIC, 0, Start::Earliest).await.expect("the partition should be assigned");
-        let error = read_to(&mut consumer, 15).await.expect_err("the corrupt batch should be rejected").to_string();
+        let error =
+            read_until_offset(&mut consumer, 15).await.expect_err("the corrupt batch should be rejected").to_string();
         assert!(error.starts_with("t-0 has a corrupt batch at offset 10:"), "{error}");
     })
     .await;
@@ -172,7 +173,7 @@ async fn canceled_poll_loses_no_records() {
         }
         let mut read = Vec::new();
         for records in polled {
-            collect(&records, &mut read).expect("the records should decode");
+            collect_records(&records, &mut read).expect("the records should decode");
         }
         assert_eq!(read, [(0, "a".to_owned()), (1, "b".to_owned())]);
     })
@@ -197,7 +198,10 @@ async fn drain(consumer: &mut Consumer) -> Vec<(i64, String)> {
             .expect("the response should be valid");
     }
     let mut read = Vec::new();
-    consumer.ready.drain(..).for_each(|records| collect(&records, &mut read).expect("the batches should decode"));
+    consumer
+        .ready
+        .drain(..)
+        .for_each(|records| collect_records(&records, &mut read).expect("the batches should decode"));
     read
 }
 
@@ -211,7 +215,7 @@ async fn a_batch_fetched_from_the_old_and_the_new_leader_is_delivered_once() {
             consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("the partition should be assigned");
             start_pending_fetch(&mut consumer, &broker).await;
             broker.state.borrow_mut().partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
-            broker.state.borrow_mut().partitions[0].leader_changes = 1;
+            broker.state.borrow_mut().partitions[0].leader_change_count = 1;
             // Another user of the client, such as a producer, learns of the new leader.
             client.refresh_all().await.expect("metadata");
             start_pending_fetch(&mut consumer, &broker).await;
@@ -227,7 +231,7 @@ async fn a_batch_fetched_from_the_old_and_the_new_leader_is_delivered_once() {
 async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
     let prepare = |state: &mut State| {
         state.partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
-        state.partitions[0].leader_changes = 1;
+        state.partitions[0].leader_change_count = 1;
     };
     with_broker(1, prepare, async |client, broker| {
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
@@ -285,7 +289,9 @@ async fn idle_consumers_share_one_fetch() {
                 let mut read = Vec::new();
                 while read.is_empty() {
                     let polled = consumer.poll().await.expect("reads");
-                    polled.iter().for_each(|records| collect(records, &mut read).expect("the records should decode"));
+                    polled
+                        .iter()
+                        .for_each(|records| collect_records(records, &mut read).expect("the records should decode"));
                 }
                 assert_eq!(read, [(0, "a".to_owned())]);
             }

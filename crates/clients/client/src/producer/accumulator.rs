@@ -90,7 +90,7 @@ pub(super) struct Queue {
     epoch: Option<ProducerEpoch>,
     pub(super) in_flight: usize,
     /// Set when a batch must be retried. Nothing is sent until all in-flight batches have completed.
-    pub(super) recovering: bool,
+    pub(super) is_recovering: bool,
     pub(super) retry_at: Option<Instant>,
 }
 
@@ -108,7 +108,7 @@ pub(super) enum RecordAppendResult {
         /// Handle to the record's outcome.
         delivery: Delivery,
         /// Whether the sender must be woken.
-        wake_sender: bool,
+        should_wake_sender: bool,
     },
     /// The buffer is full.
     BufferFull,
@@ -126,8 +126,8 @@ pub(super) struct Accumulator {
     /// Number of unacknowledged batches, including open ones.
     outstanding_batches: usize,
     acknowledged_count: u64,
-    flushing: bool,
-    closing: bool,
+    is_flushing: bool,
+    is_closing: bool,
     error: Option<Error>,
     /// The fatal error, set when no batch can follow the one that failed.
     fatal_error: Option<Error>,
@@ -143,8 +143,8 @@ impl Accumulator {
             buffered_bytes: 0,
             outstanding_batches: 0,
             acknowledged_count: 0,
-            flushing: false,
-            closing: false,
+            is_flushing: false,
+            is_closing: false,
             error: None,
             fatal_error: None,
         }
@@ -186,10 +186,10 @@ impl Accumulator {
         };
         let count = known.partitions.len();
         let queue = &mut known.partitions[index];
-        let mut wake_sender = false;
+        let mut should_wake_sender = false;
         if queue.open.as_ref().is_some_and(|batch| batch.builder.size_with(record) > self.options.batch_bytes) {
             queue.ready.extend(queue.open.take());
-            wake_sender = true;
+            should_wake_sender = true;
         }
         let needed = match &queue.open {
             Some(batch) => batch.builder.size_with(record) - batch.builder.uncompressed_size(),
@@ -209,7 +209,7 @@ impl Accumulator {
             let options = batch_options(&self.options, self.producer_id, epoch, queue.next_sequence);
             queue.open = Some(new_batch(options));
             self.outstanding_batches += 1;
-            wake_sender = true;
+            should_wake_sender = true;
         }
         let batch = queue.open.as_mut().expect("a batch should have been opened above");
         let delta = batch.builder.append(record);
@@ -224,21 +224,21 @@ impl Accumulator {
                 (known.sticky_partition, known.sticky_bytes) = ((known.sticky_partition + 1) % count, 0);
             }
         }
-        Ok(RecordAppendResult::Appended { delivery, wake_sender })
+        Ok(RecordAppendResult::Appended { delivery, should_wake_sender })
     }
 
     /// Makes all open and new batches ready without lingering, until nothing is outstanding.
     pub(super) fn flush(&mut self) {
-        self.flushing = self.outstanding_batches > 0;
+        self.is_flushing = self.outstanding_batches > 0;
     }
 
     pub(super) fn close(&mut self) {
-        self.closing = true;
+        self.is_closing = true;
         self.flush();
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.closing && self.outstanding_batches == 0
+        self.is_closing && self.outstanding_batches == 0
     }
 
     pub(super) fn outstanding_batches(&self) -> usize {
@@ -257,13 +257,13 @@ impl Accumulator {
     pub(super) fn ready(&mut self, now: Instant) -> (Vec<(Arc<str>, i32)>, Option<Instant>) {
         let per_partition_max =
             if self.options.idempotent || self.options.acks.code() == 0 { self.options.max_in_flight } else { 1 };
-        let urgent = self.flushing || self.buffered_bytes >= self.options.buffer_bytes / 2;
+        let urgent = self.is_flushing || self.buffered_bytes >= self.options.buffer_bytes / 2;
         let mut ready = Vec::new();
         let mut next: Option<Instant> = None;
         let mut later = |at: Instant| next = Some(next.map_or(at, |next| next.min(at)));
         for (name, topic) in &mut self.topics {
             for (index, queue) in topic.partitions.iter_mut().enumerate() {
-                let blocked = queue.in_flight >= per_partition_max || (queue.recovering && queue.in_flight > 0);
+                let blocked = queue.in_flight >= per_partition_max || (queue.is_recovering && queue.in_flight > 0);
                 let due = queue.open.as_ref().map(|batch| batch.opened_at + self.options.linger);
                 if urgent || due.is_some_and(|due| due <= now) {
                     queue.ready.extend(queue.open.take());
@@ -300,7 +300,7 @@ impl Accumulator {
     pub(super) fn requeue(&mut self, topic: &str, partition: i32, batch: Batch, retry_at: Instant) {
         let Some(queue) = self.queue(topic, partition) else { return };
         queue.in_flight -= 1;
-        queue.recovering = true;
+        queue.is_recovering = true;
         queue.retry_at = Some(retry_at);
         let at = queue.ready.iter().position(|other| other.is_after(&batch)).unwrap_or(queue.ready.len());
         queue.ready.insert(at, batch);
@@ -310,7 +310,7 @@ impl Accumulator {
     pub(super) fn complete_batch(&mut self, topic: &str, partition: i32, batch: &Batch, base_offset: i64) {
         if let Some(queue) = self.queue(topic, partition) {
             queue.in_flight -= 1;
-            queue.recovering &= queue.in_flight > 0;
+            queue.is_recovering &= queue.in_flight > 0;
         }
         self.acknowledged_count += u64::from(batch.records().unsigned_abs());
         self.finish_batch(batch, Ok(base_offset));
@@ -362,13 +362,13 @@ impl Accumulator {
         let Some(queue) = self.queue(topic, partition) else { return false };
         let epoch = queue.epoch.unwrap_or(epoch).0;
         let missing = increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
-        let lacks_records = match known.producer_epoch.cmp(&epoch.into()) {
+        let is_missing_records = match known.producer_epoch.cmp(&epoch.into()) {
             Ordering::Less => true,
             // Sequence numbers wrap, so a leader that is ahead appears to be missing almost 2^31 records.
             Ordering::Equal => (1..i32::MAX / 2).contains(&missing),
             Ordering::Greater => false,
         };
-        let Some(epoch) = epoch.checked_add(1).filter(|_| lacks_records).map(ProducerEpoch) else { return false };
+        let Some(epoch) = epoch.checked_add(1).filter(|_| is_missing_records).map(ProducerEpoch) else { return false };
         (queue.epoch, queue.next_sequence) = (Some(epoch), 0);
         for batch in [first].into_iter().chain(&mut queue.ready).chain(&mut queue.open) {
             batch.builder.set_producer_state(epoch, queue.next_sequence);
@@ -406,7 +406,7 @@ impl Accumulator {
 
     fn finish_batch(&mut self, batch: &Batch, result: Result<i64, Error>) {
         self.outstanding_batches -= 1;
-        self.flushing &= self.outstanding_batches > 0;
+        self.is_flushing &= self.outstanding_batches > 0;
         self.buffered_bytes -= batch.buffered_bytes;
         if let Err(error) = &result {
             self.error.get_or_insert_with(|| error.clone());

@@ -193,12 +193,12 @@ impl Sender {
     async fn send_to_node(&mut self, node: i32, partitions: &[(Arc<str>, i32)]) -> bool {
         let metadata = self.client.metadata();
         let mut batches = Vec::new();
-        let mut remaining = self.options.request_bytes_max.max(self.options.batch_bytes);
+        let mut remaining_bytes = self.options.request_bytes_max.max(self.options.batch_bytes);
         for (topic, partition) in partitions {
-            let size_max = if batches.is_empty() { usize::MAX } else { remaining };
+            let size_max = if batches.is_empty() { usize::MAX } else { remaining_bytes };
             let next_batch = self.shared.accumulator.lock().take_batch(topic, *partition, size_max);
             let Some(batch) = next_batch else { continue };
-            remaining = remaining.saturating_sub(batch.size());
+            remaining_bytes = remaining_bytes.saturating_sub(batch.size());
             let topic_id = metadata.topics.get(&**topic).map_or(Uuid::ZERO, |topic| topic.id);
             batches.push(PartitionBatch { topic: Arc::clone(topic), topic_id, partition: *partition, batch });
         }

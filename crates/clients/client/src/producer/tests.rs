@@ -122,12 +122,12 @@ async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
         }
         assert_eq!(outcomes[0], Ok(0));
         assert!(outcomes[1..].iter().all(Result::is_err), "{outcomes:?}");
-        let rejected = producer
+        let send_error = producer
             .send(TOPIC, &ProducerRecord::default())
             .await
             .map(drop)
             .expect_err("the producer should be in a fatal state");
-        assert_eq!(rejected.code(), Some(ErrorCode::TopicAuthorizationFailed));
+        assert_eq!(send_error.code(), Some(ErrorCode::TopicAuthorizationFailed));
         assert_eq!(values(&broker, 0), ["a"]);
     })
     .await;
@@ -215,12 +215,12 @@ async fn key_partitioning_matches_java_producer() {
                     assert_eq!(partition_for_key(key.as_bytes(), 5), partition as i32);
                 }
             }
-            let rejected = producer
+            let result = producer
                 .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
                 .await
                 .map(drop);
             assert_eq!(
-                rejected.expect_err("the partition should not exist").to_string(),
+                result.expect_err("the partition should not exist").to_string(),
                 "topic t has 5 partitions; partition 5 does not exist"
             );
             broker.state.borrow_mut().partitions.push(crate::testing::Partition::default());

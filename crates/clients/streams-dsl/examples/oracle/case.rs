@@ -53,15 +53,15 @@ pub enum InjectedFault {
     /// No fault.
     None,
     /// Each record is processed twice, and the first attempt is aborted.
-    Aborts,
+    AbortFirstAttempt,
     /// After each record the stores are lost, and restored from their changelogs.
-    Restarts,
+    RestartAfterEachRecord,
 }
 
 /// Runs a case and returns the engine's result.
-pub fn run_case(case: &Json, injected: InjectedFault) -> Json {
+pub fn run_case(case: &Json, fault: InjectedFault) -> Json {
     let id = case["id"].clone();
-    match try_run_case(case, injected) {
+    match try_run_case(case, fault) {
         Ok(Json::Object(mut result)) => {
             result.insert("id".to_owned(), id);
             Json::Object(result)
@@ -71,17 +71,17 @@ pub fn run_case(case: &Json, injected: InjectedFault) -> Json {
     }
 }
 
-fn try_run_case(case: &Json, injected: InjectedFault) -> Result<Json, String> {
+fn try_run_case(case: &Json, fault: InjectedFault) -> Result<Json, String> {
     let mut sinks = Map::new();
-    let mut formatted = std::collections::BTreeMap::new();
+    let mut formats = std::collections::BTreeMap::new();
     let mut failure = None;
     let topology = Topology::build("app", |builder| {
-        let mut built = StepBuilder { builder, outputs: Vec::new() };
+        let mut steps = StepBuilder { builder, outputs: Vec::new() };
         for step in case["topology"].as_array().into_iter().flatten() {
-            match built.add_step(step) {
+            match steps.add_step(step) {
                 Ok(Some((topic, format))) => {
                     sinks.insert(topic.clone(), Json::Null);
-                    formatted.insert(topic, format);
+                    formats.insert(topic, format);
                 }
                 Ok(None) => {}
                 Err(error) => failure = failure.take().or(Some(error)),
@@ -97,7 +97,7 @@ fn try_run_case(case: &Json, injected: InjectedFault) -> Result<Json, String> {
     if cache.is_some_and(|bytes| bytes != "0") {
         driver.enable_record_cache();
     }
-    if injected == InjectedFault::Aborts {
+    if fault == InjectedFault::AbortFirstAttempt {
         driver.abort_first_attempts();
     }
     let (mut out, mut internal) = (Vec::new(), Vec::new());
@@ -107,11 +107,11 @@ fn try_run_case(case: &Json, injected: InjectedFault) -> Result<Json, String> {
             None => driver.pipe_record(input[0].as_str().unwrap_or_default(), record(input)),
         };
         fed.map_err(|cause| cause.to_string())?;
-        if injected == InjectedFault::Restarts {
+        if fault == InjectedFault::RestartAfterEachRecord {
             driver.restart().map_err(|cause| cause.to_string())?;
         }
         for topic in driver.topics_with_output() {
-            let format = formatted.get(&*topic);
+            let format = formats.get(&*topic);
             let records = driver.read_records(&topic);
             let records = records.iter().map(|record| record_to_json(&topic, by, record, format));
             if topic.starts_with("app-") { internal.extend(records) } else { out.extend(records) }
@@ -129,11 +129,11 @@ fn record(input: &Json) -> TestRecord {
 }
 
 fn record_to_json(topic: &str, by: usize, record: &TestRecord, format: Option<&OutputFormat>) -> Json {
-    let mut formatted = json!({"t": topic, "by": by});
+    let mut entry = json!({"t": topic, "by": by});
     match format {
         None => {
-            formatted["kx"] = hex_json(record.key.as_deref());
-            formatted["vx"] = hex_json(record.value.as_deref());
+            entry["kx"] = hex_json(record.key.as_deref());
+            entry["vx"] = hex_json(record.value.as_deref());
         }
         Some(format) => {
             let mut key = record.key.as_deref();
@@ -141,25 +141,24 @@ fn record_to_json(topic: &str, by: usize, record: &TestRecord, format: Option<&O
                 let times = if window.is_some() { 8 } else { 16 };
                 let (bytes, times) = bytes.split_at(bytes.len() - times);
                 let time = |at: usize| i64::from_be_bytes(times[at..at + 8].try_into().expect("8 bytes"));
-                formatted["w"] =
-                    window.map_or_else(|| json!([time(8), time(0)]), |size| json!([time(0), time(0) + size]));
+                entry["w"] = window.map_or_else(|| json!([time(8), time(0)]), |size| json!([time(0), time(0) + size]));
                 key = Some(bytes);
             }
-            formatted["k"] = text_json(key);
+            entry["k"] = text_json(key);
             let number = |value: &[u8]| json!(i64::from_be_bytes(value.try_into().expect("a count should be 8 bytes")));
-            formatted["v"] = if format.is_number {
+            entry["v"] = if format.is_number {
                 record.value.as_deref().map_or(Json::Null, number)
             } else {
                 text_json(record.value.as_deref())
             };
         }
     }
-    formatted["ts"] = if record.timestamp == types::Timestamp::NONE { Json::Null } else { json!(record.timestamp.0) };
+    entry["ts"] = if record.timestamp == types::Timestamp::NONE { Json::Null } else { json!(record.timestamp.0) };
     if !record.headers.0.is_empty() {
         let headers = record.headers.0.iter().map(|(name, value)| json!([name, hex_json(value.as_deref())]));
-        formatted["h"] = headers.collect();
+        entry["h"] = headers.collect();
     }
-    formatted
+    entry
 }
 
 fn text_json(bytes: Option<&[u8]>) -> Json {
@@ -182,8 +181,8 @@ impl StepBuilder<'_> {
     fn add_step(&mut self, step: &Json) -> Result<Sink, String> {
         let (op, name) = (str_field(step, "op"), step["as"].as_str().unwrap_or(str_field(step, "op")).to_owned());
         let Some(from) = step["from"].as_str() else {
-            let built = self.source(op, step)?;
-            self.outputs.push((name, built, OutputFormat::default()));
+            let output = self.source(op, step)?;
+            self.outputs.push((name, output, OutputFormat::default()));
             return Ok(None);
         };
         let (above, from, format) = (from, self.find(from)?, self.output_format(from));
@@ -200,7 +199,7 @@ impl StepBuilder<'_> {
         }
         let with = step["with"].as_str().map(|with| self.find(with)).transpose()?;
         let format = format_after_step(op, step, format);
-        let built = match from {
+        let output = match from {
             StepOutput::Stream(stream) => self.stream(stream, op, step, with)?,
             StepOutput::Branched(split) if op == "default_branch" => StepOutput::Stream(split.default_branch()),
             StepOutput::Branched(split) => {
@@ -227,7 +226,7 @@ impl StepBuilder<'_> {
             }
             _ => return Err(format!("operator {op} is not supported on this input")),
         };
-        self.outputs.push((name, built, format));
+        self.outputs.push((name, output, format));
         Ok(None)
     }
 
@@ -242,8 +241,8 @@ impl StepBuilder<'_> {
     /// Returns the result of a named step. Windows and splits are moved out because they can be used only once.
     fn find(&mut self, name: &str) -> Result<StepOutput, String> {
         let found = self.outputs.iter_mut().rev().find(|(known, ..)| known == name);
-        let (_, built, _) = found.ok_or_else(|| format!("no step named {name}"))?;
-        Ok(match built {
+        let (_, output, _) = found.ok_or_else(|| format!("no step named {name}"))?;
+        Ok(match output {
             StepOutput::Stream(stream) => StepOutput::Stream(stream.clone()),
             StepOutput::NumberStream(stream) => StepOutput::NumberStream(stream.clone()),
             StepOutput::Windows(stream) => StepOutput::Windows(stream.clone()),
@@ -254,7 +253,7 @@ impl StepBuilder<'_> {
             StepOutput::WindowedNumberTable(table) => StepOutput::WindowedNumberTable(table.clone()),
             StepOutput::Global(table) => StepOutput::Global(table.clone()),
             StepOutput::Group(group) => StepOutput::Group(group.clone()),
-            built => std::mem::replace(built, StepOutput::NoOutput),
+            output => std::mem::replace(output, StepOutput::NoOutput),
         })
     }
 
@@ -429,9 +428,9 @@ fn table_step(
     step: &Json,
     with: Option<StepOutput>,
 ) -> Result<StepOutput, String> {
-    let stored = |built: KTable<String, String>| match step["store"].as_str() {
-        Some(store) => built.materialized(store),
-        None => built,
+    let stored = |input: KTable<String, String>| match step["store"].as_str() {
+        Some(store) => input.materialized(store),
+        None => input,
     };
     Ok(StepOutput::Table(match op {
         "filter" => {

@@ -19,6 +19,26 @@ use types::Timestamp;
 /// Builds a topology. Streams and tables are handles into the builder, and each of their methods adds an operator.
 ///
 /// Operators, stores and internal topics get the same names as in Kafka Streams for the same calls in the same order.
+///
+/// # Examples
+///
+/// Join a stream with a table:
+///
+/// ```
+/// use thalweg_streams_dsl::{StreamsBuilder, TestDriver, Topology};
+///
+/// fn enrich(builder: &StreamsBuilder) {
+///     let cities = builder.table::<String, String>("cities");
+///     let orders = builder.stream::<String, String>("orders");
+///     orders.join_table(&cities, |item, city| format!("{item} to {city}")).to("shipments");
+/// }
+///
+/// let mut driver = TestDriver::new(&Topology::build("shipping", enrich)?);
+/// driver.pipe_input::<String, String>("cities", "alice", "Oslo", 0);
+/// driver.pipe_input::<String, String>("orders", "alice", "book", 1);
+/// assert_eq!(driver.read::<String, String>("shipments"), [("alice".to_owned(), "book to Oslo".to_owned())]);
+/// # Ok::<(), thalweg_streams_dsl::Invalid>(())
+/// ```
 pub struct StreamsBuilder {
     pub(crate) graph: Rc<RefCell<Graph>>,
 }
@@ -150,7 +170,7 @@ impl StreamsBuilder {
         let (name, topic) = (graph.generate_name("KTABLE-SOURCE-"), graph.topic(topic, false));
         let keys = default_key_codec::<K>();
         let table = Rc::new(SourceTable::new(table_store, is_queried));
-        let traits = OperatorProperties { versioned: Some(table.is_versioned()), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(table.is_versioned()), ..OperatorProperties::default() };
         let operator = graph.add(&[ROOT], &name, traits, {
             let (name, source, keys, table) = (name.clone(), source.clone(), keys.clone(), table.clone());
             move |writer| {

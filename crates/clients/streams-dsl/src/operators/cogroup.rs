@@ -4,10 +4,10 @@ use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream, StreamAggregate};
 use crate::operators::ktable::KTable;
-use crate::operators::windowed::session::merge;
+use crate::operators::windowed::session::session_merger;
 use crate::operators::windowed::{WindowTable, Windowing, Windows};
 use crate::record::Change;
-use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, each_change};
+use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, change_operator};
 use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::state::KeyValueState;
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
@@ -155,13 +155,13 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         let added: Vec<usize> =
             groups.map(|(group, (above, _))| group.add(graph, *above, start, cogroup_store)).collect();
         let name = graph.generate_name("COGROUPKSTREAM-MERGE-");
-        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&added, &name, traits, {
             let name = name.clone();
             move |writer| {
                 writer.processor(&name, &writer.parents(), &[], |next| {
                     let next = ChangeForwarder::<R, A>::new(next);
-                    each_change(move |context: &mut Context<'_>, change: Change<'_, R, A>| -> ProcessResult {
+                    change_operator(move |context: &mut Context<'_>, change: Change<'_, R, A>| -> ProcessResult {
                         next.forward(context, change)
                     })
                 });
@@ -195,7 +195,7 @@ impl<K: Key, A: Datum> SessionWindowedCogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        let windowing = Windowing::Sessions(self.windows, merge(start.clone(), join));
+        let windowing = Windowing::Sessions(self.windows, session_merger(start.clone(), join));
         self.groups.aggregate_windows(windowing, &start, store.into())
     }
 }
@@ -216,14 +216,14 @@ impl<K: Key, V: Value, A: Datum> Member<K, A> for Group<K, V, A> {
         let functions = AggregateFunctions { start: start.clone(), add: self.add.clone() };
         let (rows, table) = match *cogroup_store {
             CogroupStore::Rows(rows, table) => (rows.clone(), table.clone()),
-            CogroupStore::Windows(windows) => return windows.put(graph, above, &name, functions),
+            CogroupStore::Windows(windows) => return windows.add_aggregation(graph, above, &name, functions),
         };
-        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         graph.add(&[above], &name.clone(), traits, move |writer| {
-            let sends_old = table.sends_old.get();
+            let sends_old_values = table.sends_old_values.get();
             writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
                 let (rows, functions, next) = (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
-                AnyOperator::from_record_operator::<K, V>(StreamAggregate { rows, functions, sends_old, next })
+                AnyOperator::from_record_operator::<K, V>(StreamAggregate { rows, functions, sends_old_values, next })
             });
         })
     }

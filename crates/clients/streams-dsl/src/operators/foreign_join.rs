@@ -13,7 +13,7 @@ use crate::operators::table_source::{SourceTable, SourceTableStore};
 use crate::output::Envelope;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
-    AnyOperator, ChangeOperator, Context, ProcessResult, RecordForwarder, RecordOperator, each_record,
+    AnyOperator, ChangeOperator, Context, ProcessResult, RecordForwarder, RecordOperator, record_operator,
 };
 use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::source::TypedSource;
@@ -96,7 +96,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         let resolved = add_response_resolver(&mut graph, received, names.resolver, &*self.table, is_left, join);
         let rows = KeyValueState::new(&mut graph, &names.result_store, self.keys.clone());
         let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), false));
-        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[resolved], &names.result, traits, {
             let (name, table) = (names.result.clone(), table.clone());
             move |writer| table.write::<Option<R>>(writer, &name, &writer.parents())
@@ -113,7 +113,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         topic: usize,
         names: &Names,
         keys: SharedKeyCodec<F>,
-        foreign_key: ForeignKeyExtractor<K, A, F>,
+        extract_foreign_key: ForeignKeyExtractor<K, A, F>,
         is_left_join: bool,
     ) -> usize {
         let (name, left_key_codec, send_keys) = (names.send.clone(), self.keys.clone(), keys.clone());
@@ -121,12 +121,12 @@ impl<K: Key, A: Datum> KTable<K, A> {
             let parents = writer.parents();
             let skip_out_of_order = writer.is_versioned(&parents[0]);
             writer.processor(&name, &parents, &[], move |next| {
-                let (left_key_codec, keys, foreign_key) =
-                    (left_key_codec.clone(), send_keys.clone(), foreign_key.clone());
+                let (left_key_codec, keys, extract_foreign_key) =
+                    (left_key_codec.clone(), send_keys.clone(), extract_foreign_key.clone());
                 AnyOperator::from_change_operator(SubscriptionSender {
                     left_key_codec,
                     keys,
-                    foreign_key,
+                    extract_foreign_key,
                     is_left_join,
                     skip_out_of_order,
                     next: RecordForwarder::new(next),
@@ -154,7 +154,7 @@ struct Names {
     store: String,
     subscription_receiver: String,
     join: String,
-    right_changes: String,
+    change_notifier: String,
     response: String,
     /// Sink and source nodes of the response topic.
     response_nodes: (String, String),
@@ -177,7 +177,7 @@ impl Names {
             store: name("-subscription-store", "FK-JOIN-SUBSCRIPTION-STATE-STORE"),
             subscription_receiver: name("-subscription-receive", "FK-JOIN-SUBSCRIPTION-PROCESSOR"),
             join: name("-subscription-join-foreign", "FK-JOIN-SUBSCRIPTION-PROCESSOR"),
-            right_changes: name("-foreign-join-subscription", "FK-JOIN-SUBSCRIPTION-PROCESSOR"),
+            change_notifier: name("-foreign-join-subscription", "FK-JOIN-SUBSCRIPTION-PROCESSOR"),
             response: name("-subscription-response", "FK-JOIN-SUBSCRIPTION-RESPONSE") + "-topic",
             response_nodes: (
                 name("-subscription-response-sink", "SINK"),
@@ -275,7 +275,7 @@ fn hash_row(row: &impl Datum) -> [u8; 16] {
 struct SubscriptionSender<K, A, F> {
     left_key_codec: SharedKeyCodec<K>,
     keys: SharedKeyCodec<F>,
-    foreign_key: ForeignKeyExtractor<K, A, F>,
+    extract_foreign_key: ForeignKeyExtractor<K, A, F>,
     is_left_join: bool,
     skip_out_of_order: bool,
     next: RecordForwarder<F, Vec<u8>>,
@@ -287,7 +287,7 @@ impl<K: 'static, A: Datum, F: Datum> ChangeOperator<K, A> for SubscriptionSender
             context.drop_record();
             return Ok(());
         }
-        let key_of = |row: Option<&A>| row.and_then(|row| (self.foreign_key)(change.key, row));
+        let key_of = |row: Option<&A>| row.and_then(|row| (self.extract_foreign_key)(change.key, row));
         let (old, new) = (key_of(change.old), key_of(change.new));
         let has_moved = || {
             old.as_ref().map(|old| encode_key(&self.keys, old)) != new.as_ref().map(|new| encode_key(&self.keys, new))
@@ -365,21 +365,21 @@ fn add_subscription_responder<K: Key, F: Datum, B: Datum>(
     subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
-    let (name, stored) = (names.subscription_receiver.clone(), subscriptions.clone());
+    let (name, store) = (names.subscription_receiver.clone(), subscriptions.clone());
     let received = graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
-        writer.processor(&name, &writer.parents(), &[stored.rows.store], move |next| {
-            let (stored, next) = (stored.clone(), RecordForwarder::<F, Vec<u8>>::new(next));
-            each_record(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> ProcessResult {
+        writer.processor(&name, &writer.parents(), &[store.rows.store], move |next| {
+            let (store, next) = (store.clone(), RecordForwarder::<F, Vec<u8>>::new(next));
+            record_operator(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> ProcessResult {
                 let subscription = Subscription::decode(record.value).map_err(TaskError::Record)?;
                 match record.key {
                     Some(key) => {
-                        let row = [&stored.prefix(key)[..], subscription.left_key].concat();
+                        let row = [&store.prefix(key)[..], subscription.left_key].concat();
                         let leaves = matches!(
                             subscription.instruction,
                             SubscriptionInstruction::Leave | SubscriptionInstruction::LeaveAndRespond
                         );
                         let value = Some(record.value).filter(|_| !leaves);
-                        stored.rows.put_with_headers(context, &row, value, record.timestamp, record.headers);
+                        store.rows.put_with_headers(context, &row, value, record.timestamp, record.headers);
                     }
                     None if subscription.instruction != SubscriptionInstruction::Join => {
                         context.drop_record();
@@ -397,7 +397,7 @@ fn add_subscription_responder<K: Key, F: Datum, B: Datum>(
         writer.processor(&name, &writer.parents(), &stores, move |next| {
             let (view, left_keys, next) =
                 (view.clone(), left_keys.clone(), RecordForwarder::<K, SubscriptionResponse>::new(next));
-            each_record(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> ProcessResult {
+            record_operator(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> ProcessResult {
                 let subscription = Subscription::decode(record.value).map_err(TaskError::Record)?;
                 let row = record.key.map(|key| view.get(context, key)).transpose()?.flatten();
                 let at = row.as_ref().map_or(record.timestamp, |(_, at)| record.timestamp.max(*at));
@@ -424,24 +424,24 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
     subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
-    let (name, stored) = (names.right_changes.clone(), subscriptions.clone());
+    let (name, store) = (names.change_notifier.clone(), subscriptions.clone());
     graph.add(&[other.operator], &name.clone(), OperatorProperties::default(), move |writer| {
         let parents = writer.parents();
         let only_latest = writer.is_versioned(&parents[0]);
-        writer.processor(&name, &parents, &[stored.rows.store], move |next| {
-            let (stored, next) = (stored.clone(), RecordForwarder::<K, SubscriptionResponse>::new(next));
-            crate::runtime::context::each_change(
+        writer.processor(&name, &parents, &[store.rows.store], move |next| {
+            let (store, next) = (store.clone(), RecordForwarder::<K, SubscriptionResponse>::new(next));
+            crate::runtime::context::change_operator(
                 move |context: &mut Context<'_>, change: Change<'_, F, B>| -> ProcessResult {
                     if only_latest && !change.is_latest {
                         context.drop_record();
                         return Ok(());
                     }
                     let Change { timestamp, headers, new, .. } = change;
-                    for (_, row) in context.rows(stored.rows.store).prefix_scan(&stored.prefix(change.key)) {
+                    for (_, row) in context.rows(store.rows.store).prefix_scan(&store.prefix(change.key)) {
                         // A stored row starts with its 8-byte timestamp.
                         let subscription =
                             Subscription::decode(&row[8..]).map_err(crate::runtime::state::decode_error)?;
-                        let left_key = stored
+                        let left_key = store
                             .left_key_codec
                             .decode(subscription.left_key)
                             .map_err(crate::runtime::state::decode_error)?;
@@ -457,7 +457,7 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
 
 /// Creates the sink that sends each response to the subscriber's partition, regardless of the left topic's partitioner.
 fn response_sink<K: 'static>(topic: usize, keys: SharedKeyCodec<K>) -> AnyOperator {
-    each_record(move |context: &mut Context<'_>, record: Record<'_, K, SubscriptionResponse>| -> ProcessResult {
+    record_operator(move |context: &mut Context<'_>, record: Record<'_, K, SubscriptionResponse>| -> ProcessResult {
         let Record { value, timestamp, headers, .. } = record;
         let envelope = Envelope { topic, partition: Some(value.partition), timestamp, headers };
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));

@@ -8,7 +8,7 @@ use crate::operators::ktable::{KTable, UpstreamTable};
 use crate::output::Envelope;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
-    AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, RecordOperator, each_change,
+    AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, RecordOperator, change_operator,
 };
 use crate::runtime::graph::{Graph, OperatorProperties, Writer};
 use crate::runtime::source::{InputRecord, Source};
@@ -139,15 +139,15 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         let rows = KeyValueState::<K, A>::new(&mut graph, store, self.stream.keys.clone());
         let (above, sources) = self.repartition_if_needed(&mut graph, store);
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
-        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
-                let sends_old = table.sends_old.get();
+                let sends_old_values = table.sends_old_values.get();
                 writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
                     let (rows, functions, next) =
                         (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
-                    AnyOperator::from_record_operator(StreamAggregate { rows, functions, sends_old, next })
+                    AnyOperator::from_record_operator(StreamAggregate { rows, functions, sends_old_values, next })
                 });
             }
         });
@@ -182,18 +182,18 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 pub(crate) struct AggregatedTable<K, A> {
     view: Arc<dyn View<K, A>>,
     store: usize,
-    pub(crate) sends_old: Cell<bool>,
+    pub(crate) sends_old_values: Cell<bool>,
 }
 
 impl<K, A> AggregatedTable<K, A> {
     pub(crate) fn new(view: Arc<dyn View<K, A>>, store: usize) -> AggregatedTable<K, A> {
-        AggregatedTable { view, store, sends_old: Cell::new(false) }
+        AggregatedTable { view, store, sends_old_values: Cell::new(false) }
     }
 }
 
 impl<K, A> UpstreamTable<K, A> for AggregatedTable<K, A> {
     fn enable_old_values(&self, _force: bool) -> bool {
-        self.sends_old.set(true);
+        self.sends_old_values.set(true);
         true
     }
 
@@ -209,7 +209,7 @@ impl<K, A> UpstreamTable<K, A> for AggregatedTable<K, A> {
 pub(crate) struct StreamAggregate<K, V, A> {
     pub(crate) rows: KeyValueState<K, A>,
     pub(crate) functions: AggregateFunctions<K, V, A>,
-    pub(crate) sends_old: bool,
+    pub(crate) sends_old_values: bool,
     pub(crate) next: Arc<ChangeForwarder<K, A>>,
 }
 
@@ -226,7 +226,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
         let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
         // As in Kafka Streams, a key's first result reports the initial value as the old value.
         let was = was.or_else(|| (self.functions.start)());
-        let old = if self.sends_old { was.clone() } else { None };
+        let old = if self.sends_old_values { was.clone() } else { None };
         let new = (self.functions.add)(key, value, was);
         self.rows.set(context, &row, new.as_ref(), timestamp);
         let change = Change { key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
@@ -257,7 +257,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
             let only_latest = writer.is_versioned(&parents[0]);
             writer.processor(&name, &parents, &[], move |next| {
                 let (select, next) = (select.clone(), ChangeForwarder::<K, V>::new(next));
-                each_change(move |context, change: Change<'_, K0, V0>| match only_latest && !change.is_latest {
+                change_operator(move |context, change: Change<'_, K0, V0>| match only_latest && !change.is_latest {
                     true => Ok(()),
                     false => rekey(context, change, &*select, &next),
                 })
@@ -349,15 +349,21 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         self.repartition_node.set(Some(above));
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, default_key_codec::<K>());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
-        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
-                let sends_old = table.sends_old.get();
+                let send_old_values = table.sends_old_values.get();
                 writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
                     let (rows, add, remove, next) =
                         (rows.clone(), add.clone(), remove.clone(), Arc::new(ChangeForwarder::new(next)));
-                    AnyOperator::from_change_operator(TableAggregate { rows, add, remove, sends_old, next })
+                    AnyOperator::from_change_operator(TableAggregate {
+                        rows,
+                        add,
+                        remove,
+                        sends_old_values: send_old_values,
+                        next,
+                    })
                 });
             }
         });
@@ -411,7 +417,7 @@ fn add_repartition_topic<K: Datum, V: Datum>(
 ) -> usize {
     graph.add(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut Writer<'_>| {
         writer.sink(&sink, &writer.parents(), topic, move |_| {
-            each_change(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
+            change_operator(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
                 let Change { key, new, old, timestamp, headers, .. } = change;
                 let envelope = Envelope { topic, partition: None, timestamp, headers };
                 let key = |bytes: &mut Vec<u8>| key.encode(bytes);
@@ -491,7 +497,7 @@ struct TableAggregate<K, V, A> {
     rows: KeyValueState<K, A>,
     add: Add<K, V, A>,
     remove: Add<K, V, A>,
-    sends_old: bool,
+    sends_old_values: bool,
     next: Arc<ChangeForwarder<K, A>>,
 }
 
@@ -500,7 +506,7 @@ impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V,
         let Change { key, .. } = change;
         let row = self.rows.key(key);
         let (was, at) = self.rows.row(context, &row)?.unzip();
-        let old = if self.sends_old { was.clone() } else { None };
+        let old = if self.sends_old_values { was.clone() } else { None };
         let mut new = match change.old {
             Some(removed) => (self.remove)(key, removed, was),
             None => was,

@@ -7,7 +7,7 @@ use crate::operators::ktable::KTable;
 use crate::operators::table_source::{SourceTable, SourceTableStore};
 use crate::output::Envelope;
 use crate::record::Record;
-use crate::runtime::context::{Context, ProcessResult, RecordForwarder, each_record};
+use crate::runtime::context::{Context, ProcessResult, RecordForwarder, record_operator};
 use crate::runtime::graph::{Graph, OperatorProperties, Writer};
 use crate::runtime::source::TypedSource;
 use crate::runtime::state::KeyValueState;
@@ -20,6 +20,22 @@ use std::sync::Arc;
 /// A stream of events. Keys may always be null, and values may be null if `V` is an `Option`.
 ///
 /// Each method adds an operator and returns the resulting stream. The original stream remains usable.
+///
+/// # Examples
+///
+/// ```
+/// use thalweg_streams_dsl::{TestDriver, Topology};
+///
+/// let topology = Topology::build("alerts", |builder| {
+///     let logs = builder.stream::<String, String>("logs");
+///     logs.filter(|_, line| line.starts_with("error")).map_values(|_, line| line.to_uppercase()).to("alerts");
+/// })?;
+/// let mut driver = TestDriver::new(&topology);
+/// driver.pipe_input::<String, String>("logs", "web", "info: started", 0);
+/// driver.pipe_input::<String, String>("logs", "web", "error: disk full", 1);
+/// assert_eq!(driver.read::<String, String>("alerts"), [("web".to_owned(), "ERROR: DISK FULL".to_owned())]);
+/// # Ok::<(), thalweg_streams_dsl::Invalid>(())
+/// ```
 pub struct KStream<K, V> {
     pub(crate) graph: Rc<RefCell<Graph>>,
     pub(crate) operator: usize,
@@ -105,7 +121,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let test = Arc::new(test);
         self.add_operator("KSTREAM-FILTER-", self.keys.clone(), self.repartition_required, move |next| {
             let (test, next) = (test.clone(), RecordForwarder::<K, V>::new(next));
-            each_record(move |context, record: Record<'_, K, V>| match test(record.key, record.value) {
+            record_operator(move |context, record: Record<'_, K, V>| match test(record.key, record.value) {
                 true => next.forward(context, record),
                 false => Ok(()),
             })
@@ -124,7 +140,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let action = Arc::new(action);
         self.add_operator("KSTREAM-PEEK-", self.keys.clone(), self.repartition_required, move |next| {
             let (action, next) = (action.clone(), RecordForwarder::<K, V>::new(next));
-            each_record(move |context, record: Record<'_, K, V>| {
+            record_operator(move |context, record: Record<'_, K, V>| {
                 action(record.key, record.value);
                 next.forward(context, record)
             })
@@ -137,7 +153,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let _end: KStream<K, V> =
             self.add_operator("KSTREAM-FOREACH-", self.keys.clone(), self.repartition_required, move |_| {
                 let act = act.clone();
-                each_record(move |_, record: Record<'_, K, V>| {
+                record_operator(move |_, record: Record<'_, K, V>| {
                     act(record.key, record.value);
                     Ok(())
                 })
@@ -153,7 +169,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let map = Arc::new(map);
         self.add_operator("KSTREAM-MAPVALUES-", self.keys.clone(), self.repartition_required, move |next| {
             let (map, next) = (map.clone(), RecordForwarder::<K, R>::new(next));
-            each_record(move |context, record: Record<'_, K, V>| {
+            record_operator(move |context, record: Record<'_, K, V>| {
                 next.forward(context, record.with_value(&map(record.key, record.value)))
             })
         })
@@ -168,7 +184,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let map = Arc::new(map);
         self.add_operator("KSTREAM-FLATMAPVALUES-", self.keys.clone(), self.repartition_required, move |next| {
             let (map, next) = (map.clone(), RecordForwarder::<K, I::Item>::new(next));
-            each_record(move |context, record: Record<'_, K, V>| {
+            record_operator(move |context, record: Record<'_, K, V>| {
                 let mut values = map(record.key, record.value).into_iter();
                 values.try_for_each(|value| next.forward(context, record.with_value(&value)))
             })
@@ -201,7 +217,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let map = Arc::new(map);
         self.add_operator(prefix, default_key_codec::<R::NonNull>(), true, move |next| {
             let (map, next) = (map.clone(), RecordForwarder::<R::NonNull, V2>::new(next));
-            each_record(move |context, record: Record<'_, K, V>| {
+            record_operator(move |context, record: Record<'_, K, V>| {
                 map(record.key, record.value).into_iter().try_for_each(|(key, value)| {
                     next.forward(context, record.with_key(key.as_non_null()).with_value(&value))
                 })
@@ -218,7 +234,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let select = Arc::new(select);
         self.add_operator("KSTREAM-KEY-SELECT-", default_key_codec::<R::NonNull>(), true, move |next| {
             let (select, next) = (select.clone(), RecordForwarder::<R::NonNull, V>::new(next));
-            each_record(move |context, record: Record<'_, K, V>| {
+            record_operator(move |context, record: Record<'_, K, V>| {
                 next.forward(context, record.with_key(select(record.key, record.value).as_non_null()))
             })
         })
@@ -256,7 +272,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
                 let tests: BranchPredicates<K, V> = tests.take().into();
                 writer.processor(&name, &writer.parents(), &[], move |next| {
                     let (tests, next) = (tests.clone(), RecordForwarder::<K, V>::new(next));
-                    each_record(move |context, record: Record<'_, K, V>| {
+                    record_operator(move |context, record: Record<'_, K, V>| {
                         match tests.iter().position(|test| test(record.key, record.value)) {
                             Some(branch) => next.forward_to(branch, context, record),
                             None => Ok(()),
@@ -273,7 +289,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
 /// Creates an operator that forwards records unchanged.
 fn pass_through<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::AnyOperator {
     let next = RecordForwarder::<K, V>::new(next);
-    each_record(move |context, record: Record<'_, K, V>| next.forward(context, record))
+    record_operator(move |context, record: Record<'_, K, V>| next.forward(context, record))
 }
 
 type BranchPredicate<K, V> = Box<dyn Fn(Option<&K>, &V) -> bool + Send + Sync>;
@@ -382,7 +398,7 @@ impl<K: Key, V: Value> KStream<K, V> {
             false => (self.operator, self.sources.clone()),
         };
         let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), store.is_named()));
-        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| table.write::<V>(writer, &name, &writer.parents())
@@ -411,7 +427,7 @@ pub(crate) fn sink<K: 'static, V: Value>(
     topic: usize,
     keys: SharedKeyCodec<K>,
 ) -> crate::runtime::context::AnyOperator {
-    each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
+    record_operator(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
         let Record { timestamp, headers, .. } = record;
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
         let value = record.value.as_non_null().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
@@ -447,9 +463,11 @@ impl RepartitionNodes {
             let keeps_null_keys = writer.keeps_null_keys();
             writer.processor(&filter, &writer.parents(), &[], move |next| {
                 let next = RecordForwarder::<K, V>::new(next);
-                each_record(move |context, record: Record<'_, K, V>| match keeps_null_keys || record.key.is_some() {
-                    true => next.forward(context, record),
-                    false => Ok(()),
+                record_operator(move |context, record: Record<'_, K, V>| {
+                    match keeps_null_keys || record.key.is_some() {
+                        true => next.forward(context, record),
+                        false => Ok(()),
+                    }
                 })
             });
             let sink_keys = keys.clone();

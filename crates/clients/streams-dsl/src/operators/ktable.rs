@@ -5,7 +5,7 @@ use crate::error::TaskError;
 use crate::operators::grouped::KGroupedTable;
 use crate::operators::kstream::KStream;
 use crate::record::{Change, Record};
-use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, RecordForwarder, each_change};
+use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, RecordForwarder, change_operator};
 use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, View};
 use std::cell::{Cell, RefCell};
@@ -35,6 +35,27 @@ pub(crate) trait UpstreamTable<K, V> {
 /// A table. Keys and values are never null: a null value is a deletion.
 ///
 /// Each method adds an operator and returns the resulting table. The original table remains usable.
+///
+/// # Examples
+///
+/// Count users by city. When a user moves, both counts are updated:
+///
+/// ```
+/// use thalweg_streams_dsl::{TestDriver, Topology};
+///
+/// let topology = Topology::build("census", |builder| {
+///     let cities = builder.table::<String, String>("cities");
+///     cities.group_by(|user, city| (city.clone(), user.clone())).count("counts").to_stream().to("residents");
+/// })?;
+/// let mut driver = TestDriver::new(&topology);
+/// driver.pipe_input::<String, String>("cities", "alice", "Oslo", 0);
+/// driver.pipe_input::<String, String>("cities", "alice", "Rome", 1);
+/// assert_eq!(
+///     driver.read::<String, i64>("residents"),
+///     [("Oslo".to_owned(), 1), ("Oslo".to_owned(), 0), ("Rome".to_owned(), 1)]
+/// );
+/// # Ok::<(), thalweg_streams_dsl::Invalid>(())
+/// ```
 pub struct KTable<K, V> {
     pub(crate) graph: Rc<RefCell<Graph>>,
     pub(crate) operator: usize,
@@ -97,7 +118,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn materialized(self, store: &str) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
         if self.table.materialize_as(&mut graph, store, &self.keys) {
-            graph.operators[self.operator].properties.versioned = Some(false);
+            graph.operators[self.operator].properties.is_versioned = Some(false);
         } else {
             graph.set_invalid(format!(
                 "table {} already has a state store; name the store where the table is created",
@@ -116,15 +137,15 @@ impl<K: Key, V: Datum> KTable<K, V> {
         let derived = DerivedTable::new(&self.table, map, self.table.enable_old_values(false));
         self.add_derived_table("KTABLE-FILTER-", derived, move |keeper, next, is_versioned| {
             let test = test.clone();
-            each_change(move |context, change: Change<'_, K, V>| {
+            change_operator(move |context, change: Change<'_, K, V>| {
                 let passes = |row: Option<&V>| row.is_some_and(|row| test(change.key, row));
                 let new = change.new.filter(|_| passes(change.new));
                 let stored = keeper.old_value(context, change.key)?;
                 let old = match &stored {
                     Some(stored) => stored.as_ref(),
-                    None => change.old.filter(|_| keeper.sends_old && passes(change.old)),
+                    None => change.old.filter(|_| keeper.sends_old_values && passes(change.old)),
                 };
-                if !is_versioned && keeper.sends_old && new.is_none() && old.is_none() {
+                if !is_versioned && keeper.sends_old_values && new.is_none() && old.is_none() {
                     return Ok(());
                 }
                 keeper.store_and_forward(context, change.with_values(new, old), &next)
@@ -148,12 +169,12 @@ impl<K: Key, V: Datum> KTable<K, V> {
             DerivedTable::new(&self.table, for_view, false),
             move |keeper, next, _| {
                 let map = map.clone();
-                each_change(move |context, change: Change<'_, K, V>| {
+                change_operator(move |context, change: Change<'_, K, V>| {
                     let mapped = |row: Option<&V>| row.and_then(|row| map(change.key, row).into_non_null());
                     let new = mapped(change.new);
                     let old = match keeper.old_value(context, change.key)? {
                         Some(stored) => stored,
-                        None if keeper.sends_old => mapped(change.old),
+                        None if keeper.sends_old_values => mapped(change.old),
                         None => None,
                     };
                     keeper.store_and_forward(context, change.with_values(new.as_ref(), old.as_ref()), &next)
@@ -176,7 +197,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
             move |writer| {
                 let parents = writer.parents();
                 let is_versioned = writer.is_versioned(&parents[0]);
-                let keeper = OptionalTableStore { rows: derived.rows.take(), sends_old: derived.sends_old.get() };
+                let keeper =
+                    OptionalTableStore { rows: derived.rows.take(), sends_old_values: derived.sends_old_values.get() };
                 let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
                 writer.processor(&name, &parents, &stores, move |next| {
                     factory(keeper.clone(), Arc::new(ChangeForwarder::new(next)), is_versioned)
@@ -210,7 +232,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
 
 fn events<K: 'static, V: Datum>(next: &[usize]) -> AnyOperator {
     let next = RecordForwarder::<K, Option<V>>::new(next);
-    each_change(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
+    change_operator(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
         let Change { key, timestamp, headers, .. } = change;
         next.forward(context, Record { key: Some(key), value: &change.new.cloned(), timestamp, headers })
     })
@@ -236,22 +258,26 @@ struct DerivedTable<K, V, R> {
     rows: RefCell<Option<KeyValueState<K, R>>>,
     /// The store's index, which remains available after `rows` is taken to build the topology.
     store: Cell<Option<usize>>,
-    sends_old: Cell<bool>,
+    sends_old_values: Cell<bool>,
 }
 
 impl<K, V, R> DerivedTable<K, V, R> {
-    fn new(above: &Rc<dyn UpstreamTable<K, V>>, map: RowMapper<K, V, R>, sends_old: bool) -> DerivedTable<K, V, R> {
-        let (rows, store, sends_old) = (RefCell::default(), Cell::default(), Cell::new(sends_old));
-        DerivedTable { upstream: above.clone(), map, rows, store, sends_old }
+    fn new(
+        above: &Rc<dyn UpstreamTable<K, V>>,
+        map: RowMapper<K, V, R>,
+        sends_old_values: bool,
+    ) -> DerivedTable<K, V, R> {
+        let (rows, store, sends_old_values) = (RefCell::default(), Cell::default(), Cell::new(sends_old_values));
+        DerivedTable { upstream: above.clone(), map, rows, store, sends_old_values }
     }
 }
 
 impl<K: Send + Sync + 'static, V: Datum, R: Datum> UpstreamTable<K, R> for DerivedTable<K, V, R> {
     fn enable_old_values(&self, force: bool) -> bool {
         if self.store.get().is_some() || self.upstream.enable_old_values(force) {
-            self.sends_old.set(true);
+            self.sends_old_values.set(true);
         }
-        self.sends_old.get()
+        self.sends_old_values.get()
     }
 
     fn view(&self) -> Arc<dyn View<K, R>> {
@@ -293,19 +319,19 @@ impl<K: Send + Sync, V, R> View<K, R> for DerivedView<K, V, R> {
 /// The optional store of a table.
 pub(crate) struct OptionalTableStore<K, V> {
     pub(crate) rows: Option<KeyValueState<K, V>>,
-    pub(crate) sends_old: bool,
+    pub(crate) sends_old_values: bool,
 }
 
 impl<K, V> Clone for OptionalTableStore<K, V> {
     fn clone(&self) -> Self {
-        OptionalTableStore { rows: self.rows.clone(), sends_old: self.sends_old }
+        OptionalTableStore { rows: self.rows.clone(), sends_old_values: self.sends_old_values }
     }
 }
 
 impl<K: Key, V: Datum> OptionalTableStore<K, V> {
     /// Returns the stored row, or `None` if there is no store or old values are not needed.
     fn old_value(&self, context: &Context<'_>, key: &K) -> Result<Option<Option<V>>, TaskError> {
-        let Some(rows) = self.rows.as_ref().filter(|_| self.sends_old) else { return Ok(None) };
+        let Some(rows) = self.rows.as_ref().filter(|_| self.sends_old_values) else { return Ok(None) };
         Ok(Some(rows.get(context, key)?.map(|(value, _)| value)))
     }
 

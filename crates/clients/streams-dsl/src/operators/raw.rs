@@ -4,7 +4,7 @@ use crate::datum::{Datum, default_key_codec};
 use crate::error::TaskError;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
-use crate::runtime::context::{Context, ProcessResult, RecordForwarder, each_record};
+use crate::runtime::context::{Context, ProcessResult, RecordForwarder, record_operator};
 use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
 
@@ -61,7 +61,7 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
         let decode = Arc::new(decode);
         self.add_operator("KSTREAM-MAPVALUES-", default_key_codec::<K>(), self.repartition_required, move |next| {
             let (decode, next) = (decode.clone(), RecordForwarder::<K, V>::new(next));
-            each_record(
+            record_operator(
                 move |context: &mut Context<'_>, record: Record<'_, Vec<u8>, Option<Vec<u8>>>| -> ProcessResult {
                     let Record { key, value, timestamp, headers } = record;
                     let (key, value) = (key.map(Vec::as_slice), value.as_deref());

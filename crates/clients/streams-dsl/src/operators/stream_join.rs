@@ -7,7 +7,7 @@ use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
-use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, each_record};
+use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, record_operator};
 use crate::runtime::graph::{Graph, OperatorProperties, StoreKind};
 use crate::runtime::state::{Segments, decode_error, split_row_key};
 use crate::window::JoinWindows;
@@ -142,7 +142,7 @@ impl<K: Key, A: Value> KStream<K, A> {
             writer.processor(other, &[other_above], &stores, right_side.into_factory());
             writer.processor(&merge_node, &join_nodes, &[], |next| {
                 let next = RecordForwarder::<K, R>::new(next);
-                each_record(move |context, record: Record<'_, K, R>| next.forward(context, record))
+                record_operator(move |context, record: Record<'_, K, R>| next.forward(context, record))
             });
         });
         drop(graph);
@@ -232,7 +232,7 @@ fn add_window_store_node<K: Key, V: Value>(
     graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
         writer.processor(&name, &writer.parents(), &[store.store], move |next| {
             let (keys, next) = (keys.clone(), RecordForwarder::<K, V>::new(next));
-            each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
+            record_operator(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
                 next.forward(context, record)?;
                 let Some(key) = record.key else { return Ok(()) };
                 let (mut row, mut bytes) = (Vec::new(), Vec::new());

@@ -6,7 +6,7 @@ use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
 use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::ChangelogFormat;
-use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, each_record};
+use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, record_operator};
 use crate::runtime::graph::{OperatorProperties, StoreKind};
 use crate::runtime::state::{View, decode_error};
 use crate::window::millis;
@@ -165,7 +165,7 @@ impl<K: Key, A: Value> KStream<K, A> {
                 writer.processor(&name, &writer.parents(), &[], move |next| {
                     let (select, view, join) = (select.clone(), view.clone(), join.clone());
                     let next = RecordForwarder::<K, R>::new(next);
-                    each_record(move |context: &mut Context<'_>, record: Record<'_, K, A>| -> ProcessResult {
+                    record_operator(move |context: &mut Context<'_>, record: Record<'_, K, A>| -> ProcessResult {
                         let Some(value) = record.value.as_non_null() else {
                             context.drop_record();
                             return Ok(());
@@ -255,26 +255,26 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
         record.value.encode(&mut new);
         let (timestamp, headers) = (record.timestamp, record.headers.clone());
         let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
-        let held =
+        let buffered =
             BufferedChange { timestamp, topic, offset, headers, prior_value: None, old_value: None, new: Some(new) };
-        let held = held.encode(context.partition, Timestamp(0));
-        context.log(waiting.changelog, &row, Some(&held), Timestamp::NONE, Headers::NONE);
-        context.rows_mut(waiting.store).put(&row, Some(&[&held]));
+        let buffered = buffered.encode(context.partition, Timestamp(0));
+        context.log(waiting.changelog, &row, Some(&buffered), Timestamp::NONE, Headers::NONE);
+        context.rows_mut(waiting.store).put(&row, Some(&[&buffered]));
     }
 
     /// Joins the events whose grace period has elapsed, in timestamp order.
     fn join_expired(&self, context: &mut Context<'_>, waiting: GraceBuffer) -> ProcessResult {
         let until = context.clocks[waiting.stream_time_clock] - waiting.grace_ms;
         while let Some((row, value)) = context.rows(waiting.store).first_from(Bound::Unbounded) {
-            let held = BufferedChange::decode(&value).map_err(decode_error)?;
-            if held.timestamp.0 > until {
+            let buffered = BufferedChange::decode(&value).map_err(decode_error)?;
+            if buffered.timestamp.0 > until {
                 break;
             }
             let key = self.keys.decode(&row[9..row.len() - 4]).map_err(decode_error)?;
-            let value = A::NonNull::decode(held.new.as_deref().unwrap_or_default()).map_err(decode_error)?;
-            let (timestamp, headers) = (held.timestamp, &held.headers);
+            let value = A::NonNull::decode(buffered.new.as_deref().unwrap_or_default()).map_err(decode_error)?;
+            let (timestamp, headers) = (buffered.timestamp, &buffered.headers);
             let record = Record { key: Some(&key), value: &value, timestamp, headers };
-            context.with_origin(&held, |context| self.join(context, record))?;
+            context.with_origin(&buffered, |context| self.join(context, record))?;
             context.log(waiting.changelog, &row, None, Timestamp::NONE, Headers::NONE);
             context.rows_mut(waiting.store).put(&row, None);
         }

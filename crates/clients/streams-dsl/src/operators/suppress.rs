@@ -76,7 +76,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         let store = graph.store(&store, StoreKind::Suppressed);
         graph.stores[store].changelog_format = ChangelogFormat::SuppressionBuffer;
         let buffer = Buffer { store, stream_time_clock: graph.clock() };
-        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[self.operator], &name, traits, {
             let (name, keys) = (name.clone(), self.keys.clone());
             move |writer| {
@@ -91,8 +91,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
             }
         });
         drop(graph);
-        let held = Rc::new(SuppressedTable { upstream: self.table.clone(), buffer, keys: self.keys.clone() });
-        KTable::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), held)
+        let table = Rc::new(SuppressedTable { upstream: self.table.clone(), buffer, keys: self.keys.clone() });
+        KTable::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), table)
     }
 }
 
@@ -135,12 +135,12 @@ impl Buffer {
     fn get(self, context: &Context<'_>, key: &[u8]) -> Result<Option<(Vec<u8>, BufferedChange)>, TaskError> {
         let rows = context.rows(self.store);
         let Some(time) = rows.get(&index(key)) else { return Ok(None) };
-        let held = rows.get(&time_index_key(&time, key)).expect("every indexed change exists");
-        Ok(Some((time.to_vec(), BufferedChange::decode(&held).map_err(decode_error)?)))
+        let buffered = rows.get(&time_index_key(&time, key)).expect("every indexed change exists");
+        Ok(Some((time.to_vec(), BufferedChange::decode(&buffered).map_err(decode_error)?)))
     }
 
-    fn put(self, context: &mut Context<'_>, key: &[u8], order: Timestamp, held: &BufferedChange) {
-        let row = held.encode(context.partition, order);
+    fn put(self, context: &mut Context<'_>, key: &[u8], order: Timestamp, buffered: &BufferedChange) {
+        let row = buffered.encode(context.partition, order);
         put(context.rows_mut(self.store), key, &row);
     }
 }
@@ -170,8 +170,8 @@ fn count(rows: &mut Rows, changes: i64, bytes: i64) {
 pub(crate) fn restore(rows: &mut Rows, key: &[u8], change: Option<&[u8]>) -> Result<(), DeserializationError> {
     if let Some(time) = rows.get(&index(key)).map(std::borrow::Cow::into_owned) {
         let row = time_index_key(&time, key);
-        let held = BufferedChange::decode(&rows.get(&row).expect("every indexed change exists"))?;
-        count(rows, -1, -size(key, &held));
+        let buffered = BufferedChange::decode(&rows.get(&row).expect("every indexed change exists"))?;
+        count(rows, -1, -size(key, &buffered));
         rows.put(&row, None);
         rows.put(&index(key), None);
     }
@@ -206,26 +206,27 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
         // A newer change replaces the buffered one without extending its deadline.
         let waiting = self.buffer.get(context, &key)?;
         let (order, prior_value) = match &waiting {
-            Some((time, held)) => (i64::decode(time).map_err(decode_error)?, held.prior_value.clone()),
+            Some((time, buffered)) => (i64::decode(time).map_err(decode_error)?, buffered.prior_value.clone()),
             None => (self.buffer_time.map_or(change.timestamp, |order| order(change.key)).0, old_value.clone()),
         };
         let (timestamp, headers) = (change.timestamp, change.headers.clone());
         let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
-        let held = BufferedChange { timestamp, topic, offset, headers, prior_value, old_value, new };
-        let before = waiting.map_or(0, |(_, held)| size(&key, &held));
+        let buffered = BufferedChange { timestamp, topic, offset, headers, prior_value, old_value, new };
+        let before = waiting.map_or(0, |(_, buffered)| size(&key, &buffered));
         let is_new = i64::from(before == 0);
-        count(context.rows_mut(self.buffer.store), is_new, size(&key, &held) - before);
-        self.buffer.put(context, &key, Timestamp(order), &held);
+        count(context.rows_mut(self.buffer.store), is_new, size(&key, &buffered) - before);
+        self.buffer.put(context, &key, Timestamp(order), &buffered);
         self.emit_due(context, now - self.limits.wait_ms)
     }
 }
 
 /// Returns the size of a buffered change in bytes, as Kafka Streams counts it.
-fn size(key: &[u8], held: &BufferedChange) -> i64 {
+fn size(key: &[u8], buffered: &BufferedChange) -> i64 {
     let length = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
-    let headers: usize = held.headers.0.iter().map(|(name, value)| name.len() + length(value)).sum();
-    let old = if held.old_value == held.prior_value { 0 } else { length(&held.old_value) };
-    let all = 28 + key.len() + length(&held.prior_value) + old + length(&held.new) + held.topic.len() + headers;
+    let headers: usize = buffered.headers.0.iter().map(|(name, value)| name.len() + length(value)).sum();
+    let old = if buffered.old_value == buffered.prior_value { 0 } else { length(&buffered.old_value) };
+    let all =
+        28 + key.len() + length(&buffered.prior_value) + old + length(&buffered.new) + buffered.topic.len() + headers;
     i64::try_from(all).unwrap_or(i64::MAX)
 }
 
@@ -242,27 +243,27 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
             if i64::from_be_bytes(*time) > until && !is_over {
                 break;
             }
-            let held = BufferedChange::decode(&value).map_err(decode_error)?;
-            self.forward(context, key, &held)?;
+            let buffered = BufferedChange::decode(&value).map_err(decode_error)?;
+            self.forward(context, key, &buffered)?;
             let rows = context.rows_mut(store);
-            count(rows, -1, -size(key, &held));
+            count(rows, -1, -size(key, &buffered));
             rows.put(&row, None);
             rows.put(&index(key), None);
         }
         Ok(())
     }
 
-    fn forward(&self, context: &mut Context<'_>, key: &[u8], held: &BufferedChange) -> ProcessResult {
+    fn forward(&self, context: &mut Context<'_>, key: &[u8], buffered: &BufferedChange) -> ProcessResult {
         // Downstream operators never saw a window that was deleted before it closed.
-        if held.new.is_none() && self.buffer_time.is_some() {
+        if buffered.new.is_none() && self.buffer_time.is_some() {
             return Ok(());
         }
         let decode = |row: &Option<Vec<u8>>| row.as_deref().map(V::decode).transpose().map_err(decode_error);
         let (key, new, old) =
-            (self.keys.decode(key).map_err(decode_error)?, decode(&held.new)?, decode(&held.old_value)?);
-        let (timestamp, headers) = (held.timestamp, &held.headers);
+            (self.keys.decode(key).map_err(decode_error)?, decode(&buffered.new)?, decode(&buffered.old_value)?);
+        let (timestamp, headers) = (buffered.timestamp, &buffered.headers);
         let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
-        context.with_origin(held, |context| self.next.forward(context, change))
+        context.with_origin(buffered, |context| self.next.forward(context, change))
     }
 }
 
@@ -316,8 +317,8 @@ impl<K, V: Datum> View<K, V> for SuppressedView<K, V> {
         let mut bytes = Vec::new();
         self.keys.encode(key, &mut bytes);
         match self.buffer.get(context, &bytes)? {
-            Some((_, held)) => {
-                let prior = held.prior_value.as_deref().map(V::decode).transpose().map_err(decode_error)?;
+            Some((_, buffered)) => {
+                let prior = buffered.prior_value.as_deref().map(V::decode).transpose().map_err(decode_error)?;
                 Ok(prior.map(|prior| (prior, Timestamp::NONE)))
             }
             None => self.upstream.get(context, key),

@@ -4,7 +4,7 @@ use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::error::TaskError;
 use crate::operators::ktable::{KTable, OptionalTableStore, UpstreamTable};
 use crate::record::Change;
-use crate::runtime::context::{AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, each_change};
+use crate::runtime::context::{AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, change_operator};
 use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, View};
 use std::cell::{Cell, RefCell};
@@ -87,9 +87,9 @@ impl<K: Key, A: Datum> KTable<K, A> {
             right: other.table.clone(),
             view: JoinedView { left: self.table.view(), right: other.table.view(), kind, join },
             rows: RefCell::default(),
-            emits_old: Cell::default(),
+            sends_old_values: Cell::default(),
         });
-        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[self.operator, other.operator], &name, traits, {
             let (name, joined) = (name.clone(), joined.clone());
             let parents = [self.name.clone(), other.name.clone()];
@@ -104,7 +104,7 @@ struct JoinedTable<K, A, B, R> {
     right: Rc<dyn UpstreamTable<K, B>>,
     view: JoinedView<K, A, B, R>,
     rows: RefCell<Option<KeyValueState<K, R>>>,
-    emits_old: Cell<bool>,
+    sends_old_values: Cell<bool>,
 }
 
 impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
@@ -117,7 +117,7 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
     ) {
         let [this, other] = &names;
         let JoinedView { left: left_view, right: right_view, kind, join: join_rows } = self.view.clone();
-        let sends_old = self.emits_old.get();
+        let sends_old_values = self.sends_old_values.get();
         let is_versioned = parents.each_ref().map(|parent| writer.is_versioned(parent));
         let [left, right] = parents;
         let join = join_rows.clone();
@@ -128,7 +128,7 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
                 requires_other_row: kind == JoinKind::Inner,
                 emits_unmatched_other: kind == JoinKind::Outer,
                 skip_out_of_order: is_versioned[0],
-                emits_old: sends_old,
+                sends_old_values: sends_old_values,
                 next: ChangeForwarder::new(next),
             })
         });
@@ -140,15 +140,15 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
                 requires_other_row: kind != JoinKind::Outer,
                 emits_unmatched_other: kind != JoinKind::Inner,
                 skip_out_of_order: is_versioned[1],
-                emits_old: sends_old,
+                sends_old_values: sends_old_values,
                 next: ChangeForwarder::new(next),
             })
         });
-        let keeper = OptionalTableStore { rows: self.rows.borrow().clone(), sends_old };
+        let keeper = OptionalTableStore { rows: self.rows.borrow().clone(), sends_old_values };
         let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
         writer.processor(name, &names, &stores, move |next| {
             let (keeper, next) = (keeper.clone(), Arc::new(ChangeForwarder::new(next)));
-            each_change(move |context, change: Change<'_, K, R>| keeper.store_and_forward(context, change, &next))
+            change_operator(move |context, change: Change<'_, K, R>| keeper.store_and_forward(context, change, &next))
         });
     }
 }
@@ -157,7 +157,7 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> UpstreamTable<K, R> for JoinedTable<K
     fn enable_old_values(&self, _force: bool) -> bool {
         self.left.enable_old_values(true);
         self.right.enable_old_values(true);
-        self.emits_old.set(true);
+        self.sends_old_values.set(true);
         true
     }
 
@@ -191,7 +191,7 @@ struct JoinSide<K, M, O, R> {
     emits_unmatched_other: bool,
     /// Whether to ignore out-of-order updates of a versioned table.
     skip_out_of_order: bool,
-    emits_old: bool,
+    sends_old_values: bool,
     next: ChangeForwarder<K, R>,
 }
 
@@ -209,7 +209,7 @@ impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R>
         }
         let stays = self.emits_unmatched_other && other.is_some();
         let join = |mine: Option<&M>| if mine.is_some() || stays { (self.join)(mine, other) } else { None };
-        let (new, old) = (join(change.new), if self.emits_old { join(change.old) } else { None });
+        let (new, old) = (join(change.new), if self.sends_old_values { join(change.old) } else { None });
         let at = row.as_ref().map_or(change.timestamp, |(_, at)| change.timestamp.max(*at));
         self.next.forward(context, change.with_values(new.as_ref(), old.as_ref()).with_timestamp(at))
     }

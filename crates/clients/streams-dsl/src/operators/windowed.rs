@@ -9,7 +9,7 @@ use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream};
 use crate::operators::ktable::KTable;
-use crate::operators::windowed::session::{SessionMerger, Sessions, merge};
+use crate::operators::windowed::session::{SessionMerger, Sessions, session_merger};
 use crate::operators::windowed::sliding::SlidingWindowAggregate;
 use crate::operators::windowed::time_window::TimeWindowAggregate;
 use crate::record::{Change, Headers, Record};
@@ -52,7 +52,7 @@ impl From<SlidingWindows> for Windows {
 pub struct TimeWindowedKStream<K, V> {
     group: KGroupedStream<K, V>,
     windows: Windows,
-    emit: EmitStrategy,
+    emit_strategy: EmitStrategy,
 }
 
 /// A stream grouped by key and session, ready to be aggregated.
@@ -66,7 +66,11 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
     /// Groups the events into fixed-size windows.
     #[must_use]
     pub fn windowed_by(&self, windows: impl Into<Windows>) -> TimeWindowedKStream<K, V> {
-        TimeWindowedKStream { group: self.clone(), windows: windows.into(), emit: EmitStrategy::OnWindowUpdate }
+        TimeWindowedKStream {
+            group: self.clone(),
+            windows: windows.into(),
+            emit_strategy: EmitStrategy::OnWindowUpdate,
+        }
     }
 
     /// Groups the events into sessions separated by an inactivity gap.
@@ -79,8 +83,8 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
     /// Sets when results are emitted.
     #[must_use]
-    pub fn emit_strategy(self, emit: EmitStrategy) -> TimeWindowedKStream<K, V> {
-        TimeWindowedKStream { emit, ..self }
+    pub fn emit_strategy(self, emit_strategy: EmitStrategy) -> TimeWindowedKStream<K, V> {
+        TimeWindowedKStream { emit_strategy, ..self }
     }
 
     /// Counts the events of each key and window. Null values are counted, except in sliding windows.
@@ -124,7 +128,7 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         store: &str,
         fold: AggregateFunctions<K, V, A>,
     ) -> KTable<Windowed<K>, A> {
-        self.group.aggregate_windows(prefix, store, (Windowing::Fixed(self.windows), self.emit), fold)
+        self.group.aggregate_windows(prefix, store, (Windowing::Fixed(self.windows), self.emit_strategy), fold)
     }
 }
 
@@ -175,7 +179,7 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
     ) -> KTable<Windowed<K>, A> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         let fold = AggregateFunctions::aggregate(start, add);
-        let merge = merge(fold.start.clone(), join);
+        let merge = session_merger(fold.start.clone(), join);
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, fold, merge)
     }
 
@@ -202,7 +206,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         let name = graph.name(self.explicit_name(), prefix);
         let table = WindowTable::new(&mut graph, store, self.stream.keys.clone(), windowing);
         let (above, sources) = self.repartition_if_needed(&mut graph, store);
-        let operator = table.put(&mut graph, above, &name, fold);
+        let operator = table.add_aggregation(&mut graph, above, &name, fold);
         table.downstream_table(&self.stream.graph, operator, name, sources)
     }
 }
@@ -257,7 +261,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
     }
 
     /// Adds an operator that aggregates the events from `above` into their windows.
-    pub(crate) fn put<V: Value>(
+    pub(crate) fn add_aggregation<V: Value>(
         &self,
         graph: &mut Graph,
         above: usize,
@@ -265,7 +269,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         functions: AggregateFunctions<K, V, A>,
     ) -> usize {
         let traits = OperatorProperties {
-            versioned: Some(false),
+            is_versioned: Some(false),
             grace_ms: Some(self.grace_ms),
             ..OperatorProperties::default()
         };
@@ -274,9 +278,16 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         let (windowing, emit, keys, rows, table) = (windowing.clone(), *emit, keys.clone(), *rows, table.clone());
         let node = name.to_owned();
         graph.add(&[above], name, traits, move |writer| {
-            let sends_old = table.sends_old.get();
-            let parts =
-                WindowAggregateParts { rows, keys, functions, emit, stream_time_clock, emitted_clock, sends_old };
+            let sends_old_values = table.sends_old_values.get();
+            let parts = WindowAggregateParts {
+                rows,
+                keys,
+                functions,
+                emit,
+                stream_time_clock,
+                emitted_clock,
+                sends_old_values,
+            };
             writer.processor(&node, &writer.parents(), &[rows.store], move |next| {
                 let (parts, next) = (parts.clone(), Arc::new(ChangeForwarder::new(next)));
                 match windowing.clone() {
@@ -286,8 +297,8 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
                     Windowing::Fixed(Windows::Sliding(windows)) => {
                         AnyOperator::from_record_operator(SlidingWindowAggregate { windows, parts, next })
                     }
-                    Windowing::Sessions(windows, merge) => {
-                        AnyOperator::from_record_operator(Sessions { windows, merge, parts, next })
+                    Windowing::Sessions(windows, merger) => {
+                        AnyOperator::from_record_operator(Sessions { windows, merger, parts, next })
                     }
                 }
             });
@@ -322,12 +333,12 @@ pub(crate) struct WindowAggregateParts<K, V, A> {
     pub(crate) stream_time_clock: usize,
     /// Index of the task clock that tracks the time up to which closed windows have been emitted (emit-on-close only).
     pub(crate) emitted_clock: usize,
-    pub(crate) sends_old: bool,
+    pub(crate) sends_old_values: bool,
 }
 
 impl<K, V, A> Clone for WindowAggregateParts<K, V, A> {
     fn clone(&self) -> Self {
-        let WindowAggregateParts { rows, emit, stream_time_clock, emitted_clock, sends_old, .. } = *self;
+        let WindowAggregateParts { rows, emit, stream_time_clock, emitted_clock, sends_old_values, .. } = *self;
         WindowAggregateParts {
             rows,
             keys: self.keys.clone(),
@@ -335,7 +346,7 @@ impl<K, V, A> Clone for WindowAggregateParts<K, V, A> {
             emit,
             stream_time_clock,
             emitted_clock,
-            sends_old,
+            sends_old_values,
         }
     }
 }
@@ -373,7 +384,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
         let (previous, at) = previous.unzip();
         let at = at.map_or(record.timestamp, |at| at.max(record.timestamp));
         let previous = previous.or_else(|| (self.functions.start)());
-        let old = if self.sends_old { previous.clone() } else { None };
+        let old = if self.sends_old_values { previous.clone() } else { None };
         let new = (self.functions.add)(key, record.value, previous);
         self.put(context, row, start, new.as_ref(), at);
         let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };

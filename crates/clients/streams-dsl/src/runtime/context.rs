@@ -75,11 +75,11 @@ impl Context<'_> {
     /// Runs `work` for a buffered record with its original topic and offset as the origin.
     pub(crate) fn with_origin(
         &mut self,
-        held: &BufferedChange,
+        buffered: &BufferedChange,
         work: impl FnOnce(&mut Self) -> ProcessResult,
     ) -> ProcessResult {
-        let topic = self.topics.iter().position(|topic| **topic == *held.topic);
-        let origin = std::mem::replace(&mut self.origin, RecordOrigin { topic, offset: held.offset });
+        let topic = self.topics.iter().position(|topic| **topic == *buffered.topic);
+        let origin = std::mem::replace(&mut self.origin, RecordOrigin { topic, offset: buffered.offset });
         let outcome = work(self);
         self.origin = origin;
         outcome
@@ -250,14 +250,14 @@ impl<K, V, F: FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send>
 }
 
 /// Creates an operator that calls `take` for each event.
-pub(crate) fn each_record<K: 'static, V: 'static>(
+pub(crate) fn record_operator<K: 'static, V: 'static>(
     take: impl FnMut(&mut Context<'_>, Record<'_, K, V>) -> ProcessResult + Send + 'static,
 ) -> AnyOperator {
     AnyOperator::from_record_operator(ClosureOperator(take))
 }
 
 /// Creates an operator that calls `take` for each change.
-pub(crate) fn each_change<K: 'static, V: 'static>(
+pub(crate) fn change_operator<K: 'static, V: 'static>(
     take: impl FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send + 'static,
 ) -> AnyOperator {
     AnyOperator::from_change_operator(ClosureOperator(take))

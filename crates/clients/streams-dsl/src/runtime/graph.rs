@@ -37,7 +37,7 @@ pub(crate) struct OperatorProperties {
     /// Set for a left or outer stream join, which must receive records with null keys.
     pub(crate) keeps_null_keys: bool,
     /// Whether the rows come from a versioned store. `None` inherits this from the parents.
-    pub(crate) versioned: Option<bool>,
+    pub(crate) is_versioned: Option<bool>,
     /// The window's grace period in milliseconds.
     pub(crate) grace_ms: Option<i64>,
 }
@@ -241,7 +241,7 @@ impl Graph {
     /// Returns whether the rows that `id` emits come from a versioned store.
     fn is_versioned(&self, id: usize) -> bool {
         let operator = &self.operators[id];
-        operator.properties.versioned.unwrap_or_else(|| {
+        operator.properties.is_versioned.unwrap_or_else(|| {
             id != ROOT
                 && !operator.parents.is_empty()
                 && operator.parents.iter().all(|&parent| self.is_versioned(parent))

@@ -45,7 +45,7 @@ impl StateDatabase {
     }
 
     /// Deletes all stores whose names start with `prefix`.
-    pub(crate) fn delete_with_prefix(&self, prefix: &str) -> Result<(), Error> {
+    pub(crate) fn delete_stores_with_prefix(&self, prefix: &str) -> Result<(), Error> {
         let forget = |name: &str| self.database.delete_keyspace(self.database.keyspace(name, keyspace_options)?);
         let names = self.database.list_keyspace_names();
         let forgotten = names.iter().filter(|name| name.starts_with(prefix)).try_for_each(|name| forget(name));

@@ -57,8 +57,8 @@ impl Worker {
                 timestamp_ms: timestamp.0,
             };
             let delivery = self.producer.send(&topics[record.topic], &to_send).await?;
-            if self.shared.resolved.subtopology_by_changelog.contains_key(&record.topic) {
-                task.last_changelog_sends.insert(record.topic, delivery);
+            if self.shared.resolved_topology.subtopology_by_changelog.contains_key(&record.topic) {
+                task.last_changelog_deliveries.insert(record.topic, delivery);
             }
         }
         task.task.output().clear();

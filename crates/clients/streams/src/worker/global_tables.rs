@@ -118,7 +118,7 @@ async fn poll(consumer: &mut Consumer) -> Result<Vec<PartitionRecords>, Error> {
 }
 
 fn apply_records(shared: &AppShared, stores: &mut GlobalStores, records: &PartitionRecords) -> Result<(), Error> {
-    let (topic, mut count) = (shared.resolved.topic_indexes[&records.topic], 0);
+    let (topic, mut count) = (shared.resolved_topology.topic_indexes[&records.topic], 0);
     records.for_each(&mut |record| {
         let (offset, timestamp, key, value) = (record.offset, record.timestamp, record.key, record.value);
         stores.process(topic, InputRecord { offset, timestamp, key, value, headers: &copy_headers(record) });

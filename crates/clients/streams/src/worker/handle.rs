@@ -15,48 +15,79 @@ use tokio::time::{Duration, Instant};
 const QUERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to a running application. Cheap to clone.
+///
+/// # Examples
+///
+/// Query a state store while the application runs (an interactive query):
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use thalweg_streams::dsl::StreamsBuilder;
+/// use thalweg_streams::{App, StreamsOptions};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// fn count_clicks(builder: &StreamsBuilder) {
+///     let _counts = builder.stream::<String, String>("clicks").group_by_key().count("counts");
+/// }
+///
+/// let app = App::new("click-count", count_clicks, StreamsOptions::with_bootstrap("localhost:9092"))?;
+/// let handle = app.handle();
+/// tokio::spawn(async move {
+///     handle.wait_until_started().await;
+///     loop {
+///         match handle.get::<String, i64>("counts", &"alice".to_owned()) {
+///             Ok(count) => println!("alice has {} clicks", count.unwrap_or(0)),
+///             Err(error) => eprintln!("query failed: {error}"),
+///         }
+///         tokio::time::sleep(Duration::from_secs(1)).await;
+///     }
+/// });
+/// app.run().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Handle {
     /// Weak, so that state is closed when the application ends.
-    running: Arc<Mutex<Weak<AppShared>>>,
+    running_app: Arc<Mutex<Weak<AppShared>>>,
     pub(crate) counters: Arc<Counters>,
-    is_paused: watch::Sender<bool>,
-    has_started: watch::Sender<bool>,
+    paused_tx: watch::Sender<bool>,
+    started_tx: watch::Sender<bool>,
 }
 
 impl Handle {
     pub(crate) fn new() -> Handle {
         Handle {
-            running: Arc::default(),
+            running_app: Arc::default(),
             counters: Arc::default(),
-            is_paused: watch::Sender::new(false),
-            has_started: watch::Sender::new(false),
+            paused_tx: watch::Sender::new(false),
+            started_tx: watch::Sender::new(false),
         }
     }
 
     pub(crate) fn mark_started(&self, shared: &Arc<AppShared>) {
-        *self.running.lock() = Arc::downgrade(shared);
-        self.has_started.send_replace(true);
+        *self.running_app.lock() = Arc::downgrade(shared);
+        self.started_tx.send_replace(true);
     }
 
-    pub(crate) fn is_paused(&self) -> watch::Receiver<bool> {
-        self.is_paused.subscribe()
+    pub(crate) fn subscribe_paused(&self) -> watch::Receiver<bool> {
+        self.paused_tx.subscribe()
     }
 
     /// Waits until the application has all required topics and has opened its state.
     pub async fn wait_until_started(&self) {
-        let mut has_started = self.has_started.subscribe();
-        has_started.wait_for(|has_started| *has_started).await.expect("self owns the sender");
+        let mut started_rx = self.started_tx.subscribe();
+        started_rx.wait_for(|started_rx| *started_rx).await.expect("self owns the sender");
     }
 
     /// Stops processing records until [`Handle::resume`]. The process stays in the group and keeps its tasks.
     pub fn pause(&self) {
-        self.is_paused.send_replace(true);
+        self.paused_tx.send_replace(true);
     }
 
     /// Resumes processing after [`Handle::pause`].
     pub fn resume(&self) {
-        self.is_paused.send_replace(false);
+        self.paused_tx.send_replace(false);
     }
 
     /// Returns the number of changelog records that this process has restored for active and standby tasks, plus the
@@ -69,11 +100,11 @@ impl Handle {
     /// Returns this process's metrics. They remain available after the application has stopped.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
-        self.counters.read(self.shared().map_or(0, |shared| shared.running_tasks.lock().len()))
+        self.counters.read(self.try_running_app().map_or(0, |shared| shared.running_tasks.lock().len()))
     }
 
-    fn shared(&self) -> Option<Arc<AppShared>> {
-        self.running.lock().upgrade()
+    fn try_running_app(&self) -> Option<Arc<AppShared>> {
+        self.running_app.lock().upgrade()
     }
 
     /// Returns the committed value for `key` from the named store of a table, global table, count or aggregation.
@@ -83,7 +114,7 @@ impl Handle {
     /// Returns [`Error::TaskNotLocal`] if the key belongs to another process or is not assigned yet. Also fails if there
     /// is no such key-value store or the value has a different type.
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
-        let shared = self.running()?;
+        let shared = self.running_app()?;
         let bytes = encode_key(key);
         let row = match shared.globals.read(store, &bytes) {
             Some(row) => shared.stores.check().map(|()| row)?,
@@ -101,15 +132,15 @@ impl Handle {
     /// Returns [`Error::TaskNotLocal`] if no instance responds within the client's `api_timeout`. See also
     /// [`Handle::get`].
     pub async fn query<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
-        let until = Instant::now() + self.running()?.options.client.api_timeout;
+        let until = Instant::now() + self.running_app()?.options.client.api_timeout;
         loop {
             match self.get(store, key) {
                 Err(Error::TaskNotLocal { .. }) if Instant::now() < until => {}
                 known => return known,
             }
-            let sender = self.running()?.remote_queries.as_ref().map(|questions| questions.sender.clone());
+            let sender = self.running_app()?.remote_queries.as_ref().map(|channel| channel.sender.clone());
             let off = || {
-                Error::Invalid("querying other instances requires store.questions.enable=true on all instances".into())
+                Error::Invalid("querying other instances requires store.queries.enable=true on all instances".into())
             };
             let (sender, (response_tx, response_rx)) = (sender.ok_or_else(off)?, oneshot::channel());
             let question = RemoteQuery { store: store.to_owned(), key: encode_key(key), response_tx };
@@ -122,8 +153,8 @@ impl Handle {
         }
     }
 
-    fn running(&self) -> Result<Arc<AppShared>, Error> {
-        self.shared().ok_or_else(|| Error::State("the application is not running".to_owned()))
+    fn running_app(&self) -> Result<Arc<AppShared>, Error> {
+        self.try_running_app().ok_or_else(|| Error::State("the application is not running".to_owned()))
     }
 }
 
@@ -142,7 +173,7 @@ fn decode_row<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, 
 /// Returns a committed row from the task that owns `key`.
 pub(crate) fn read_committed_row(shared: &AppShared, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let (subtopology, partitions) = shared
-        .resolved
+        .resolved_topology
         .find_store(store)
         .ok_or_else(|| Error::Invalid(format!("the application has no key-value store named {store}")))?;
     let task = TaskId { subtopology, partition: partition_for_key(key, partitions) };

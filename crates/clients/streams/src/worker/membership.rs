@@ -67,15 +67,15 @@ pub(super) struct ThreadMembership {
 impl AppShared {
     /// Returns the transactional ID shared by all threads that run alone, so that each fences the previous one.
     fn sole_member_txn_id(&self) -> String {
-        format!("{}-alone", self.application)
+        format!("{}-standalone", self.application)
     }
 
     fn membership(&self, client: &Client, number: usize) -> Result<Membership, Error> {
         let topics = self
-            .resolved
+            .resolved_topology
             .subtopology_by_source
             .iter()
-            .filter(|(_, reader)| !self.resolved.subtopologies[**reader].is_global);
+            .filter(|(_, reader)| !self.resolved_topology.subtopologies[**reader].is_global);
         let options = MembershipOptions {
             group: self.application.clone(),
             topics: topics.map(|(&topic, _)| self.topology.topics()[topic].to_string()).collect(),
@@ -318,7 +318,7 @@ struct BackgroundJoin {
 
 impl BackgroundJoin {
     fn start(mut membership: Membership) -> BackgroundJoin {
-        let (responded_tx, has_response) = watch::channel(false);
+        let (responded_tx, responded_rx) = watch::channel(false);
         let cancel = Arc::new(Notify::new());
         let give_up = Arc::clone(&cancel);
         let join_task = tokio::task::spawn_local(async move {
@@ -335,14 +335,14 @@ impl BackgroundJoin {
             responded_tx.send_replace(true);
             Some((membership, joined))
         });
-        BackgroundJoin { join_task, has_response, cancel, started_at: Instant::now() }
+        BackgroundJoin { join_task, has_response: responded_rx, cancel, started_at: Instant::now() }
     }
 
     /// Waits until the coordinator has responded.
     async fn wait_for_response(&self) {
-        let mut has_response = self.has_response.clone();
+        let mut responded_rx = self.has_response.clone();
         // An error means that the join task has ended, so there is nothing to wait for.
-        let _ = has_response.wait_for(|has_response| *has_response).await;
+        let _ = responded_rx.wait_for(|responded_rx| *responded_rx).await;
     }
 
     async fn finish(mut self) -> Result<JoinOutcome, Error> {

@@ -23,17 +23,17 @@ impl Worker {
     /// Opens the active and standby tasks of an assignment.
     pub(super) async fn open(&mut self, share: &ThreadAssignment) -> Result<(), Error> {
         let (tasks, standbys) = match share {
-            ThreadAssignment::All => (self.shared.resolved.all_tasks(), BTreeSet::new()),
+            ThreadAssignment::All => (self.shared.resolved_topology.all_tasks(), BTreeSet::new()),
             ThreadAssignment::Tasks { active, standbys } => {
                 self.fence_sole_member().await?;
                 (active.clone(), standbys.clone())
             }
             ThreadAssignment::Assigned(assigned) => {
                 self.fence_sole_member().await?;
-                (self.assigned_tasks(assigned)?, assignor::standbys(&assigned.user_data))
+                (self.assigned_tasks(assigned)?, assignor::decode_standby_tasks(&assigned.user_data))
             }
         };
-        self.shared.resolved.check_added_partitions(&self.shared.topology, &tasks)?;
+        self.shared.resolved_topology.check_added_partitions(&self.shared.topology, &tasks)?;
         // This waits for transactions left by other members, since the committed offsets are known only after they end.
         let admin = Admin::new(self.client.clone());
         let committed = admin.group_offsets(&self.shared.application, self.shared.options.isolation()).await?;
@@ -59,7 +59,7 @@ impl Worker {
     }
 
     fn assigned_tasks(&self, assigned: &Assignment) -> Result<BTreeSet<TaskId>, Error> {
-        let layout = &self.shared.resolved;
+        let layout = &self.shared.resolved_topology;
         let mut tasks = BTreeSet::new();
         for (topic, partitions) in &assigned.partitions {
             let reader = layout.topic_indexes.get(&**topic).and_then(|topic| layout.subtopology_by_source.get(topic));
@@ -88,7 +88,7 @@ impl Worker {
     async fn changelog_end_offsets(&self, tasks: &BTreeSet<TaskId>) -> Result<ChangelogEndOffsets, Error> {
         let topics = self.shared.topology.topics();
         let changelogs = tasks.iter().flat_map(|task| {
-            let stores = &self.shared.resolved.subtopologies[task.subtopology].stores;
+            let stores = &self.shared.resolved_topology.subtopologies[task.subtopology].stores;
             stores.iter().map(|store| (topics[store.changelog].clone(), task.partition))
         });
         let changelogs: Vec<(Arc<str>, i32)> = changelogs.collect();
@@ -100,7 +100,7 @@ impl Worker {
     /// Starts reading a task's input partitions.
     async fn assign(&mut self, id: TaskId, committed: &CommittedOffsets) -> Result<Vec<InputPartition>, Error> {
         let mut inputs = Vec::new();
-        for &topic in &self.shared.resolved.subtopologies[id.subtopology].sources {
+        for &topic in &self.shared.resolved_topology.subtopologies[id.subtopology].sources {
             let name = self.shared.topology.topics()[topic].clone();
             let described = self.client.refresh_topic(&name, false).await?;
             if usize::try_from(id.partition).is_ok_and(|partition| partition >= described.partitions.len()) {
@@ -133,7 +133,7 @@ impl Worker {
         id: TaskId,
         ends: &ChangelogEndOffsets,
     ) -> Result<BTreeMap<String, Box<dyn StateStore>>, Error> {
-        let stores = &self.shared.resolved.subtopologies[id.subtopology].stores;
+        let stores = &self.shared.resolved_topology.subtopologies[id.subtopology].stores;
         let open = |store: &streams_dsl::Store| {
             let changelog = &self.shared.topology.topics()[store.changelog];
             let end = ends.get(&(changelog.clone(), id.partition)).copied().unwrap_or_default();

@@ -32,13 +32,13 @@ const ID_BYTES: usize = 16 + 8 + 8;
 /// The channel that carries queries from the application's threads to [`serve`].
 pub(crate) struct RemoteQueryChannel {
     pub(crate) sender: mpsc::Sender<RemoteQuery>,
-    unsent: Mutex<mpsc::Receiver<RemoteQuery>>,
+    receiver: Mutex<mpsc::Receiver<RemoteQuery>>,
 }
 
 impl RemoteQueryChannel {
     pub(crate) fn new() -> RemoteQueryChannel {
         let (sender, unsent) = mpsc::channel(MAX_PENDING_QUERIES);
-        RemoteQueryChannel { sender, unsent: Mutex::new(unsent) }
+        RemoteQueryChannel { sender, receiver: Mutex::new(unsent) }
     }
 }
 
@@ -48,8 +48,8 @@ pub(crate) fn topic(application: &str) -> String {
 }
 
 /// Sends this process's queries and responds to those of other instances. Errors do not stop the application.
-pub(crate) async fn serve(shared: &AppShared, questions: &RemoteQueryChannel, client: Client) -> Infallible {
-    let mut unsent = questions.unsent.lock().await;
+pub(crate) async fn serve(shared: &AppShared, channel: &RemoteQueryChannel, client: Client) -> Infallible {
+    let mut unsent = channel.receiver.lock().await;
     loop {
         let Err(error) = serve_until_error(shared, &mut unsent, &client).await;
         tracing::warn!(%error, "store queries across instances are temporarily unavailable");

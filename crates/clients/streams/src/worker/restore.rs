@@ -84,9 +84,11 @@ pub(super) fn apply_changelog_records(
 ) -> Result<u64, Error> {
     let mut count = 0;
     for records in polled {
-        let changelog = shared.resolved.topic_indexes[&records.topic];
-        let id =
-            TaskId { subtopology: shared.resolved.subtopology_by_changelog[&changelog], partition: records.partition };
+        let changelog = shared.resolved_topology.topic_indexes[&records.topic];
+        let id = TaskId {
+            subtopology: shared.resolved_topology.subtopology_by_changelog[&changelog],
+            partition: records.partition,
+        };
         let Some(task) = tasks.get_mut(&id) else { continue };
         let mut outcome = Ok(());
         records.for_each(&mut |record| {

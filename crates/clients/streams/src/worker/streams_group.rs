@@ -43,10 +43,11 @@ impl Worker {
 
     async fn request_assignment(&mut self) -> Result<StreamsAssignment, Error> {
         let named = |(task, offset): (TaskId, i64)| ((task.subtopology.to_string(), task.partition), offset);
-        let stored = self.shared.stores.stored()?.into_iter().filter(|(task, _)| self.shared.resolved.has_state(*task));
+        let stored =
+            self.shared.stores.stored()?.into_iter().filter(|(task, _)| self.shared.resolved_topology.has_state(*task));
         let stored: BTreeMap<StreamsTask, i64> = stored.map(named).collect();
         let new =
-            || Box::new(StreamsMembership::new(self.client.clone(), self.shared.member_options(self.thread_index)));
+            || Box::new(StreamsMembership::new(self.client.clone(), self.shared.membership_options(self.thread_index)));
         let member = self.membership.streams.get_or_insert_with(new);
         match member.join(&stored).await {
             // The member with the different topology may be this same member from before it was killed.
@@ -72,7 +73,7 @@ impl Worker {
 
     fn task_ids<'t>(&self, tasks: impl Iterator<Item = &'t StreamsTask>) -> Result<BTreeSet<TaskId>, Error> {
         let known = |(name, partition): &StreamsTask| {
-            let subtopology = name.parse().ok().filter(|id| *id < self.shared.resolved.subtopologies.len());
+            let subtopology = name.parse().ok().filter(|id| *id < self.shared.resolved_topology.subtopologies.len());
             let unknown = || {
                 let group = &self.shared.application;
                 Error::Invalid(format!(
@@ -93,13 +94,17 @@ fn is_streams_group_rejected(error: &client::Error) -> bool {
 }
 
 impl AppShared {
-    fn member_options(&self, number: usize) -> StreamsMembershipOptions {
+    fn membership_options(&self, number: usize) -> StreamsMembershipOptions {
         StreamsMembershipOptions {
             group: self.application.clone(),
             member: self.thread_id(number),
             process: self.state_dir.process().to_string(),
-            topology: TopologyDescriber { topology: &self.topology, resolved: &self.resolved, options: &self.options }
-                .topology(),
+            topology: TopologyDescriber {
+                topology: &self.topology,
+                resolved_topology: &self.resolved_topology,
+                options: &self.options,
+            }
+            .topology(),
             rebalance_timeout: REBALANCE_TIMEOUT,
         }
     }
@@ -109,13 +114,13 @@ impl AppShared {
 /// so the format and order match Kafka Streams.
 struct TopologyDescriber<'a> {
     topology: &'a Topology,
-    resolved: &'a ResolvedTopology,
+    resolved_topology: &'a ResolvedTopology,
     options: &'a StreamsOptions,
 }
 
 impl TopologyDescriber<'_> {
     fn topology(&self) -> wire::Topology<'static> {
-        let with_tasks = self.resolved.subtopologies.iter().enumerate().filter(|(_, part)| !part.is_global);
+        let with_tasks = self.resolved_topology.subtopologies.iter().enumerate().filter(|(_, part)| !part.is_global);
         let subtopologies = with_tasks.map(|(id, part)| self.subtopology(id, part)).collect();
         wire::Topology { epoch: 0, subtopologies, ..wire::Topology::default() }
     }
@@ -145,7 +150,7 @@ impl TopologyDescriber<'_> {
     /// existing topics.
     fn internal(&self, topic: usize) -> wire::TopicInfo<'static> {
         let name = self.name(topic);
-        let internal = self.resolved.internal.iter().find(|internal| *internal.name == *name);
+        let internal = self.resolved_topology.internal.iter().find(|internal| *internal.name == *name);
         let configs = internal
             .expect("the resolved topology should list every internal topic")
             .configs_with_overrides(&self.options.topic_configs);
@@ -191,7 +196,7 @@ mod tests {
         let topology = topology.expect("the topology should be valid");
         let layout = ResolvedTopology::new(&topology, |_| Some(2)).expect("the topology should resolve");
         let described =
-            TopologyDescriber { topology: &topology, resolved: &layout, options: &StreamsOptions::default() }
+            TopologyDescriber { topology: &topology, resolved_topology: &layout, options: &StreamsOptions::default() }
                 .topology();
         let [join, select] = &described.subtopologies[..] else { panic!("{described:?}") };
         assert_eq!((&*join.source_topics[0], &*select.source_topics[0]), ("rows", "events"));

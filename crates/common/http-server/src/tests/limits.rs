@@ -124,11 +124,11 @@ async fn a_body_is_charged_for_its_parsed_size() {
 async fn one_user_cannot_exhaust_shared_memory_budget() {
     with_server(async |server| {
         let body = vec![b'x'; SHARE / 3];
-        let held = server.send(1, "/wait?alice", body.len(), &body).await;
+        let pending = server.send(1, "/wait?alice", body.len(), &body).await;
         server.wait_for_memory(|used| used == REQUEST_BYTES + 2 * body.len()).await;
         assert_eq!(server.status(1, "/?alice", &body).await, 429);
         assert_eq!(server.status(1, "/?bob", &body).await, 200);
-        drop(held);
+        drop(pending);
         server.wait_for_memory(|used| used == 0).await;
         assert_eq!(server.status(1, "/?alice", &body).await, 200);
     })
@@ -202,7 +202,7 @@ async fn an_unread_response_is_charged_until_it_times_out() {
 }
 
 #[tokio::test]
-async fn clients_without_login_use_none_of_the_budget() {
+async fn unauthenticated_clients_use_no_memory_budget() {
     with_server(async |server| {
         let _waiting = server.send(1, "/", 16 << 10, &[b','; 16_000]).await;
         assert_eq!(server.status(1, "/", &[b','; 16_000]).await, 200);

@@ -256,8 +256,8 @@ impl<P: Pool> ReceiveBuffer<P> {
         if P::HANDS_OFF_BUFFERS {
             return self.reserve_for_one_frame().map(Some);
         }
-        let held = self.buffer.len() - self.start;
-        if held == 0 {
+        let buffered = self.buffer.len() - self.start;
+        if buffered == 0 {
             let desired = self.last_frame_bytes.clamp(self.read_bytes, READ_BYTES_MAX);
             self.buffer.clear();
             self.start = 0;
@@ -274,12 +274,12 @@ impl<P: Pool> ReceiveBuffer<P> {
         }
         // The size was validated in `next_frame`. If it has not arrived yet, only a little space is needed.
         let frame = SIZE_BYTES + self.first_frame_size().map_err(io::Error::other)?.unwrap_or(0);
-        let missing = frame.saturating_sub(held);
+        let missing = frame.saturating_sub(buffered);
         let space = missing.max(self.read_bytes);
         let spare = self.buffer.capacity() - self.buffer.len();
         let is_short = missing <= self.read_bytes;
         if is_short && spare < self.read_bytes || spare == 0 {
-            let more = if is_short { self.read_bytes } else { missing.min(held.max(BUFFER_BYTES)) };
+            let more = if is_short { self.read_bytes } else { missing.min(buffered.max(BUFFER_BYTES)) };
             // Wait for memory only if the buffer is full. A frame that fits needs no more.
             let wait = (spare == 0).then_some(cx);
             self.grow(self.buffer.len() + more, frame, wait);
@@ -292,15 +292,15 @@ impl<P: Pool> ReceiveBuffer<P> {
     /// over. The first read is short and yields the size, so only those bytes are moved when the buffer grows.
     fn reserve_for_one_frame(&mut self) -> io::Result<usize> {
         self.buffer.drain(..std::mem::take(&mut self.start));
-        let held = self.buffer.len();
+        let buffered = self.buffer.len();
         let frame = SIZE_BYTES + self.first_frame_size().map_err(io::Error::other)?.unwrap_or(0);
-        let desired = frame.clamp(BUFFER_BYTES, MAX_PREALLOCATED_BYTES.max(2 * held));
-        if self.buffer.capacity() < desired.min(MAX_PREALLOCATED_BYTES) || self.buffer.capacity() == held {
+        let desired = frame.clamp(BUFFER_BYTES, MAX_PREALLOCATED_BYTES.max(2 * buffered));
+        if self.buffer.capacity() < desired.min(MAX_PREALLOCATED_BYTES) || self.buffer.capacity() == buffered {
             // Add a spare byte so that the last read is short. Tokio then treats the socket as drained and saves a
             // system call.
-            self.buffer.reserve_exact(desired + 1 - held);
+            self.buffer.reserve_exact(desired + 1 - buffered);
         }
-        Ok((desired + 1).min(self.buffer.capacity()) - held)
+        Ok((desired + 1).min(self.buffer.capacity()) - buffered)
     }
 
     /// Takes a buffer from the pool, falling back to a small one if the memory budget does not allow it.
@@ -325,7 +325,7 @@ impl<P: Pool> ReceiveBuffer<P> {
         if bytes <= self.share.bytes() {
             return ReserveOutcome::Granted;
         }
-        let held_before = self.share.bytes() > 0;
+        let had_reservation = self.share.bytes() > 0;
         let grant = self.share.grow(bytes, frame, wait);
         let now = Instant::now();
         match grant {
@@ -333,7 +333,7 @@ impl<P: Pool> ReceiveBuffer<P> {
                 // Extend the deadlines, since the connection could not receive while it waited.
                 let starved = self.hold_progress.memory_wait_since.take().map_or(Duration::ZERO, |since| now - since);
                 self.partial_since = self.partial_since.map(|partial| partial + starved);
-                if held_before {
+                if had_reservation {
                     self.hold_progress.since += starved;
                     self.hold_progress.last_received_at += starved;
                 } else {

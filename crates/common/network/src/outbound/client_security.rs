@@ -88,21 +88,21 @@ impl TokenEndpoint {
 }
 
 impl ClientSecurity {
-    /// Reads a client's security configs. `value` returns a config's value, or `None` if it is not set. Returns `None`
+    /// Reads a client's security configs. `get_config` returns a config's value, or `None` if it is not set. Returns `None`
     /// for PLAINTEXT.
     ///
     /// # Errors
     ///
     /// Fails if a config is invalid or missing. The message names it and the accepted values.
-    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        ClientSecurity::read_with(value, &|| Login::read(value))
+    pub fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+        ClientSecurity::read_with_login(get_config, &|| Login::read(get_config))
     }
 
-    fn read_with(
-        value: &dyn Fn(&str) -> Option<String>,
+    fn read_with_login(
+        get_config: &dyn Fn(&str) -> Option<String>,
         login: &dyn Fn() -> Result<Login, ConfigError>,
     ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        let protocol = value("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
+        let protocol = get_config("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
         let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
             "PLAINTEXT" => return Ok(None),
             "SSL" => (true, false),
@@ -117,10 +117,10 @@ impl ClientSecurity {
         };
         let tls = match has_tls {
             true => {
-                let settings = TlsSettings::read(value)?;
+                let settings = TlsSettings::read(get_config)?;
                 // In Kafka, an empty value disables hostname verification.
-                let any_host =
-                    value("ssl.endpoint.identification.algorithm").is_some_and(|algorithm| algorithm.trim().is_empty());
+                let any_host = get_config("ssl.endpoint.identification.algorithm")
+                    .is_some_and(|algorithm| algorithm.trim().is_empty());
                 Some(TlsClient::new(if any_host { settings.skip_hostname_verification() } else { settings })?)
             }
             false => None,
@@ -170,8 +170,8 @@ pub struct UserLoginConfig {
 impl UserLoginConfig {
     /// Creates settings that use `mechanism` and take the other connection settings from a client's configs.
     #[must_use]
-    pub fn new(mechanism: Mechanism, value: ConfigValues) -> UserLoginConfig {
-        UserLoginConfig { mechanism, value }
+    pub fn new(mechanism: Mechanism, configs: ConfigValues) -> UserLoginConfig {
+        UserLoginConfig { mechanism, value: configs }
     }
 
     /// Returns whether users authenticate with a name and password rather than a token.
@@ -187,17 +187,17 @@ impl UserLoginConfig {
     /// See [`ClientSecurity::read`].
     pub fn for_credentials(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         let login = || Ok(Login { mechanism: self.mechanism, credentials: Source::Static(credentials.clone()) });
-        ClientSecurity::read_with(&*self.value, &login)
+        ClientSecurity::read_with_login(&*self.value, &login)
     }
 }
 
 impl Login {
-    fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Login, ConfigError> {
-        let mechanism = value("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
+    fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<Login, ConfigError> {
+        let mechanism = get_config("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let mechanism = Mechanism::parse(mechanism.trim()).map_err(|reason| format!("sasl.mechanism: {reason}"))?;
-        let jaas = value("sasl.jaas.config").filter(|text| !text.trim().is_empty());
+        let jaas = get_config("sasl.jaas.config").filter(|text| !text.trim().is_empty());
         if mechanism == Mechanism::OauthBearer {
-            return Ok(Login { mechanism, credentials: token_source(value, jaas.as_deref())? });
+            return Ok(Login { mechanism, credentials: token_source(get_config, jaas.as_deref())? });
         }
         let jaas = jaas.ok_or("sasl.jaas.config is missing: it must specify the user name and password")?;
         let module = parse_login_module(&jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
@@ -208,7 +208,7 @@ impl Login {
                 .ok_or_else(|| format!("sasl.jaas.config is missing the {name} option"))
         };
         let (user, password) = (option("username")?, Secret::new(option("password")?));
-        let is_token = module.option("tokenauth").is_some_and(|given| given.eq_ignore_ascii_case("true"));
+        let is_token = module.option("tokenauth").is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
         Ok(Login { mechanism, credentials: Source::Static(Credentials::Password { user, password, is_token }) })
     }
 
@@ -278,8 +278,8 @@ impl Login {
 }
 
 /// Reads the OAuth token source from a client's configs.
-fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> Result<Source, ConfigError> {
-    let url = value("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
+fn token_source(get_config: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> Result<Source, ConfigError> {
+    let url = get_config("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
     if let Some(path) = url.strip_prefix("file://") {
         return Ok(Source::TokenFile(path.into()));
     }
@@ -292,7 +292,9 @@ fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> R
     let module = jaas.map(parse_login_module).transpose().map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
     let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
     // Kafka 4.1 added dedicated configs for these (KIP-1139). The JAAS options are the older form.
-    let either = |config: &str, older: &str| value(config).filter(|value| !value.is_empty()).or_else(|| option(older));
+    let either = |config: &str, older: &str| {
+        get_config(config).filter(|get_config| !get_config.is_empty()).or_else(|| option(older))
+    };
     let id = either("sasl.oauthbearer.client.credentials.client.id", "clientId");
     let secret = either("sasl.oauthbearer.client.credentials.client.secret", "clientSecret");
     let (Some(id), Some(secret)) = (id, secret) else {
@@ -336,8 +338,10 @@ mod tests {
     use super::ClientSecurity;
 
     fn read(configs: &[(&str, &str)]) -> Result<bool, String> {
-        let value = |name: &str| configs.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
-        Ok(ClientSecurity::read(&value).map(|security| security.is_some())?)
+        let get_config = |name: &str| {
+            configs.iter().find(|(known, _)| *known == name).map(|(_, get_config)| (*get_config).to_owned())
+        };
+        Ok(ClientSecurity::read(&get_config).map(|security| security.is_some())?)
     }
 
     #[test]

@@ -104,7 +104,7 @@ pub type ResponseCallback = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Se
 
 /// Callback that is invoked repeatedly while nothing listens at an address. The argument tells whether anything has
 /// listened there since the watch started.
-pub type PeerExited = Box<dyn Fn(bool) + Send + Sync>;
+pub type PeerExitCallback = Box<dyn Fn(bool) + Send + Sync>;
 
 /// A guard that stops watching a node when dropped.
 pub type WatchGuard = Box<dyn Send + Sync>;
@@ -115,7 +115,7 @@ pub trait PeerTransport: fmt::Debug + Send + Sync {
     fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback);
 
     /// Calls `on_exit` whenever nothing listens at `address`, until the result is dropped.
-    fn watch(&self, address: &Address, on_exit: PeerExited) -> WatchGuard;
+    fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard;
 
     /// Runs the connections on the caller's event loop, which saves two thread switches per request. Has no effect
     /// after the first request, or if the transport has no sockets.
@@ -279,9 +279,9 @@ impl PeerTransport for SocketPeerTransport {
         }
     }
 
-    fn watch(&self, address: &Address, on_exit: PeerExited) -> WatchGuard {
+    fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard {
         let task = self.runtime().spawn(watch(address.to_string(), self.options.clone(), on_exit));
-        Box::new(LivenessProbeGuard(task.abort_handle()))
+        Box::new(WatchTaskGuard(task.abort_handle()))
     }
 
     fn use_current_runtime(&self) {
@@ -289,9 +289,9 @@ impl PeerTransport for SocketPeerTransport {
     }
 }
 
-struct LivenessProbeGuard(AbortHandle);
+struct WatchTaskGuard(AbortHandle);
 
-impl Drop for LivenessProbeGuard {
+impl Drop for WatchTaskGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -318,7 +318,7 @@ impl RequestQueue {
 
     /// Times out queued requests while `connecting` runs. The kernel of a frozen process still accepts connections, so
     /// a handshake may take far longer than their timeouts.
-    async fn expire_while<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
+    async fn expire_while_connecting<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
         loop {
             let first = self.queued.iter().map(|(deadline, _)| *deadline).zip(0..).min();
             let (deadline, at) = first.unwrap_or_else(|| (Instant::now(), 0));
@@ -343,7 +343,7 @@ async fn run_connection(address: String, options: ChannelOptions, commands: mpsc
     while waiting.wait_for_request().await {
         let open = match channel.take().filter(|channel| !channel.is_closed()) {
             Some(open) => Ok(open),
-            None => waiting.expire_while(Channel::connect(&address, options.clone())).await,
+            None => waiting.expire_while_connecting(Channel::connect(&address, options.clone())).await,
         };
         if let Err(error) = &open
             && options.security.is_some()
@@ -356,11 +356,11 @@ async fn run_connection(address: String, options: ChannelOptions, commands: mpsc
         }
         channel = open.as_ref().ok().cloned();
         let Some((_, Command { request, on_response })) = waiting.queued.pop_front() else { continue };
-        let started = match open {
+        let send_result = match open {
             Ok(open) => start_request(&open, &request).await,
             Err(error) => Err(error),
         };
-        match started {
+        match send_result {
             Err(error) => on_response(Err(peer_error(&address, error).await)),
             Ok(exchange) => {
                 let address = address.clone();
@@ -408,7 +408,7 @@ async fn is_connection_refused(address: &str) -> bool {
 }
 
 /// Keeps an idle connection to a peer. When it closes, reconnects; a refused connection means that the peer has exited.
-async fn watch(address: String, options: ChannelOptions, on_exit: PeerExited) {
+async fn watch(address: String, options: ChannelOptions, on_exit: PeerExitCallback) {
     let mut has_listened = false;
     let (mut since, mut attempts) = (Instant::now(), 0);
     loop {

@@ -23,9 +23,9 @@ async fn s13_per_ip_limit_applies_and_closing_frees_a_slot() {
     assert!(other.is_some());
     drop(first);
     assert!(quotas.admit(remote_addr("10.0.0.1")).await.is_some());
-    let mut held = Vec::new();
+    let mut permits = Vec::new();
     for _ in 0..3 {
-        held.push(
+        permits.push(
             quotas.admit(remote_addr("10.0.0.9")).await.expect("connections within the override should be admitted"),
         );
     }

@@ -97,10 +97,10 @@ impl Encode for AddPartitionsToTxnResponse<'_> {
 
 impl Response for AddPartitionsToTxnResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
-            || self.results_by_transaction.iter().any(|value| value.any_error(is))
-            || self.results_by_topic_v3_and_below.iter().any(|value| value.any_error(is))
+            || self.results_by_transaction.iter().any(|value| value.has_error_matching(is))
+            || self.results_by_topic_v3_and_below.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -167,8 +167,8 @@ impl Encode for AddPartitionsToTxnTopicResult<'_> {
 
 impl AddPartitionsToTxnTopicResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.results_by_partition.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.results_by_partition.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -221,7 +221,7 @@ impl Encode for AddPartitionsToTxnPartitionResult {
 
 impl AddPartitionsToTxnPartitionResult {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.partition_error_code)
     }
 }
@@ -262,8 +262,8 @@ impl Encode for AddPartitionsToTxnResult<'_> {
 
 impl AddPartitionsToTxnResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topic_results.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topic_results.iter().any(|value| value.has_error_matching(is))
     }
 }
 

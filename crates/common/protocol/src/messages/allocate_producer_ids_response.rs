@@ -53,7 +53,7 @@ impl Encode for AllocateProducerIdsResponse {
 
 impl Response for AllocateProducerIdsResponse {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -57,8 +57,8 @@ impl Encode for AlterClientQuotasResponse<'_> {
 
 impl Response for AlterClientQuotasResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.entries.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.entries.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -128,7 +128,7 @@ impl Encode for EntryData<'_> {
 
 impl EntryData<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -57,8 +57,8 @@ impl Encode for AlterConfigsResponse<'_> {
 
 impl Response for AlterConfigsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.responses.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.responses.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -129,7 +129,7 @@ impl Encode for AlterConfigsResourceResponse<'_> {
 
 impl AlterConfigsResourceResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

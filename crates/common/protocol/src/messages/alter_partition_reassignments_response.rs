@@ -78,8 +78,8 @@ impl Encode for AlterPartitionReassignmentsResponse<'_> {
 
 impl Response for AlterPartitionReassignmentsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.responses.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.responses.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -132,8 +132,8 @@ impl Encode for ReassignableTopicResponse<'_> {
 
 impl ReassignableTopicResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -194,7 +194,7 @@ impl Encode for ReassignablePartitionResponse<'_> {
 
 impl ReassignablePartitionResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -58,8 +58,8 @@ impl Encode for AlterShareGroupOffsetsResponse<'_> {
 
 impl Response for AlterShareGroupOffsetsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.responses.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.responses.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -115,8 +115,8 @@ impl Encode for AlterShareGroupOffsetsResponseTopic<'_> {
 
 impl AlterShareGroupOffsetsResponseTopic<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -167,7 +167,7 @@ impl Encode for AlterShareGroupOffsetsResponsePartition<'_> {
 
 impl AlterShareGroupOffsetsResponsePartition<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

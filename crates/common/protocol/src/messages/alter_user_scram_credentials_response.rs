@@ -51,8 +51,8 @@ impl Encode for AlterUserScramCredentialsResponse<'_> {
 
 impl Response for AlterUserScramCredentialsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -113,7 +113,7 @@ impl Encode for AlterUserScramCredentialsResult<'_> {
 
 impl AlterUserScramCredentialsResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

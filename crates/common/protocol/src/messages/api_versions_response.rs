@@ -164,7 +164,7 @@ impl Encode for ApiVersionsResponse<'_> {
 
 impl Response for ApiVersionsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

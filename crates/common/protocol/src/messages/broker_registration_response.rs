@@ -61,7 +61,7 @@ impl Encode for BrokerRegistrationResponse {
 
 impl Response for BrokerRegistrationResponse {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

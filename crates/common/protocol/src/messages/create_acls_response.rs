@@ -57,8 +57,8 @@ impl Encode for CreateAclsResponse<'_> {
 
 impl Response for CreateAclsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -121,7 +121,7 @@ impl Encode for AclCreationResult<'_> {
 
 impl AclCreationResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -105,7 +105,7 @@ impl Encode for CreateDelegationTokenResponse<'_> {
 
 impl Response for CreateDelegationTokenResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

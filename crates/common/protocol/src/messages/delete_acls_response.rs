@@ -57,8 +57,8 @@ impl Encode for DeleteAclsResponse<'_> {
 
 impl Response for DeleteAclsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.filter_results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.filter_results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -128,8 +128,8 @@ impl Encode for DeleteAclsFilterResult<'_> {
 
 impl DeleteAclsFilterResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.matching_acls.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.matching_acls.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -221,7 +221,7 @@ impl Encode for DeleteAclsMatchingAcl<'_> {
 
 impl DeleteAclsMatchingAcl<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

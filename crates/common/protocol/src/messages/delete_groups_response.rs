@@ -57,8 +57,8 @@ impl Encode for DeleteGroupsResponse<'_> {
 
 impl Response for DeleteGroupsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -119,7 +119,7 @@ impl Encode for DeletableGroupResult<'_> {
 
 impl DeletableGroupResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

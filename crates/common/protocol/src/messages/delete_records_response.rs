@@ -57,8 +57,8 @@ impl Encode for DeleteRecordsResponse<'_> {
 
 impl Response for DeleteRecordsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topics.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topics.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -114,8 +114,8 @@ impl Encode for DeleteRecordsTopicResult<'_> {
 
 impl DeleteRecordsTopicResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -171,7 +171,7 @@ impl Encode for DeleteRecordsPartitionResult {
 
 impl DeleteRecordsPartitionResult {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -58,8 +58,8 @@ impl Encode for DeleteShareGroupOffsetsResponse<'_> {
 
 impl Response for DeleteShareGroupOffsetsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.responses.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.responses.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -114,7 +114,7 @@ impl Encode for DeleteShareGroupOffsetsResponseTopic<'_> {
 
 impl DeleteShareGroupOffsetsResponseTopic<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -58,8 +58,8 @@ impl Encode for DeleteTopicsResponse<'_> {
 
 impl Response for DeleteTopicsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.responses.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.responses.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -143,7 +143,7 @@ impl Encode for DeletableTopicResult<'_> {
 
 impl DeletableTopicResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

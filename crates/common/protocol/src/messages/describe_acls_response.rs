@@ -75,7 +75,7 @@ impl Encode for DescribeAclsResponse<'_> {
 
 impl Response for DescribeAclsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -75,7 +75,7 @@ impl Encode for DescribeClientQuotasResponse<'_> {
 
 impl Response for DescribeClientQuotasResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -94,7 +94,7 @@ impl Encode for DescribeClusterResponse<'_> {
 
 impl Response for DescribeClusterResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -60,7 +60,7 @@ impl Encode for DescribeDelegationTokenResponse<'_> {
 
 impl Response for DescribeDelegationTokenResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

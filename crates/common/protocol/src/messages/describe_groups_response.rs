@@ -62,8 +62,8 @@ impl Encode for DescribeGroupsResponse<'_> {
 
 impl Response for DescribeGroupsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.groups.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.groups.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -177,7 +177,7 @@ impl Encode for DescribedGroup<'_> {
 
 impl DescribedGroup<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

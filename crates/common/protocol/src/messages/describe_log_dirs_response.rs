@@ -65,8 +65,8 @@ impl Encode for DescribeLogDirsResponse<'_> {
 
 impl Response for DescribeLogDirsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -164,7 +164,7 @@ impl Encode for DescribeLogDirsResult<'_> {
 
 impl DescribeLogDirsResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

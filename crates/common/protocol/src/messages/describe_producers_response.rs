@@ -51,8 +51,8 @@ impl Encode for DescribeProducersResponse<'_> {
 
 impl Response for DescribeProducersResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topics.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topics.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -102,8 +102,8 @@ impl Encode for TopicResponse<'_> {
 
 impl TopicResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -159,7 +159,7 @@ impl Encode for PartitionResponse<'_> {
 
 impl PartitionResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -52,8 +52,8 @@ impl Encode for DescribeShareGroupOffsetsResponse<'_> {
 
 impl Response for DescribeShareGroupOffsetsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.groups.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.groups.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -109,8 +109,8 @@ impl Encode for DescribeShareGroupOffsetsResponseGroup<'_> {
 
 impl DescribeShareGroupOffsetsResponseGroup<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topics.iter().any(|value| value.any_error(is)) || is(self.error_code)
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topics.iter().any(|value| value.has_error_matching(is)) || is(self.error_code)
     }
 }
 
@@ -166,8 +166,8 @@ impl Encode for DescribeShareGroupOffsetsResponseTopic<'_> {
 
 impl DescribeShareGroupOffsetsResponseTopic<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -246,7 +246,7 @@ impl Encode for DescribeShareGroupOffsetsResponsePartition<'_> {
 
 impl DescribeShareGroupOffsetsResponsePartition<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

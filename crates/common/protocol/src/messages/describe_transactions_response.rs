@@ -51,8 +51,8 @@ impl Encode for DescribeTransactionsResponse<'_> {
 
 impl Response for DescribeTransactionsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.transaction_states.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.transaction_states.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -120,7 +120,7 @@ impl Encode for TransactionState<'_> {
 
 impl TransactionState<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -69,8 +69,8 @@ impl Encode for DescribeUserScramCredentialsResponse<'_> {
 
 impl Response for DescribeUserScramCredentialsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -140,7 +140,7 @@ impl Encode for DescribeUserScramCredentialsResult<'_> {
 
 impl DescribeUserScramCredentialsResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

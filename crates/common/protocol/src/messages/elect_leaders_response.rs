@@ -70,8 +70,8 @@ impl Encode for ElectLeadersResponse<'_> {
 
 impl Response for ElectLeadersResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.replica_election_results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.replica_election_results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -132,8 +132,8 @@ impl Encode for ReplicaElectionResult<'_> {
 
 impl ReplicaElectionResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partition_result.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partition_result.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -200,7 +200,7 @@ impl Encode for PartitionResult<'_> {
 
 impl PartitionResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -81,7 +81,7 @@ impl Encode for EndTxnResponse {
 
 impl Response for EndTxnResponse {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -48,7 +48,7 @@ impl Encode for EnvelopeResponse<'_> {
 
 impl Response for EnvelopeResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -56,7 +56,7 @@ impl Encode for ExpireDelegationTokenResponse {
 
 impl Response for ExpireDelegationTokenResponse {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -142,8 +142,8 @@ impl Encode for FindCoordinatorResponse<'_> {
 
 impl Response for FindCoordinatorResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.coordinators.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.coordinators.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -223,7 +223,7 @@ impl Encode for Coordinator<'_> {
 
 impl Coordinator<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

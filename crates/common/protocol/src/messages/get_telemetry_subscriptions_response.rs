@@ -76,7 +76,7 @@ impl Encode for GetTelemetrySubscriptionsResponse<'_> {
 
 impl Response for GetTelemetrySubscriptionsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -58,7 +58,7 @@ impl Encode for HeartbeatResponse {
 
 impl Response for HeartbeatResponse {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -103,7 +103,7 @@ impl Encode for InitProducerIdResponse {
 
 impl Response for InitProducerIdResponse {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -49,8 +49,8 @@ impl Encode for InitializeShareGroupStateResponse<'_> {
 
 impl Response for InitializeShareGroupStateResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -99,8 +99,8 @@ impl Encode for InitializeStateResult<'_> {
 
 impl InitializeStateResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -150,7 +150,7 @@ impl Encode for PartitionResult<'_> {
 
 impl PartitionResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -118,7 +118,7 @@ impl Encode for JoinGroupResponse<'_> {
 
 impl Response for JoinGroupResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -74,8 +74,8 @@ impl Encode for LeaveGroupResponse<'_> {
 
 impl Response for LeaveGroupResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.members.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.members.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -143,7 +143,7 @@ impl Encode for MemberResponse<'_> {
 
 impl MemberResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

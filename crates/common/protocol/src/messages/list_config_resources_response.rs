@@ -54,7 +54,7 @@ impl Encode for ListConfigResourcesResponse<'_> {
 
 impl Response for ListConfigResourcesResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -65,7 +65,7 @@ impl Encode for ListGroupsResponse<'_> {
 
 impl Response for ListGroupsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -69,7 +69,7 @@ impl Encode for ListPartitionReassignmentsResponse<'_> {
 
 impl Response for ListPartitionReassignmentsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

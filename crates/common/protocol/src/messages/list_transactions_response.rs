@@ -60,7 +60,7 @@ impl Encode for ListTransactionsResponse<'_> {
 
 impl Response for ListTransactionsResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -123,8 +123,8 @@ impl Encode for MetadataResponse<'_> {
 
 impl Response for MetadataResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topics.iter().any(|value| value.any_error(is)) || is(self.error_code)
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topics.iter().any(|value| value.has_error_matching(is)) || is(self.error_code)
     }
 }
 
@@ -296,8 +296,8 @@ impl Encode for MetadataResponseTopic<'_> {
 
 impl MetadataResponseTopic<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -403,7 +403,7 @@ impl Encode for MetadataResponsePartition {
 
 impl MetadataResponsePartition {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -51,8 +51,8 @@ impl Encode for OffsetDeleteResponse<'_> {
 
 impl Response for OffsetDeleteResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.topics.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.topics.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -100,8 +100,8 @@ impl Encode for OffsetDeleteResponseTopic<'_> {
 
 impl OffsetDeleteResponseTopic<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -142,7 +142,7 @@ impl Encode for OffsetDeleteResponsePartition {
 
 impl OffsetDeleteResponsePartition {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

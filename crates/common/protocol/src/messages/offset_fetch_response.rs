@@ -95,10 +95,10 @@ impl Encode for OffsetFetchResponse<'_> {
 
 impl Response for OffsetFetchResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topics.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topics.iter().any(|value| value.has_error_matching(is))
             || is(self.error_code)
-            || self.groups.iter().any(|value| value.any_error(is))
+            || self.groups.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -156,8 +156,8 @@ impl Encode for OffsetFetchResponseTopic<'_> {
 
 impl OffsetFetchResponseTopic<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -237,7 +237,7 @@ impl Encode for OffsetFetchResponsePartition<'_> {
 
 impl OffsetFetchResponsePartition<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }
@@ -296,8 +296,8 @@ impl Encode for OffsetFetchResponseGroup<'_> {
 
 impl OffsetFetchResponseGroup<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topics.iter().any(|value| value.any_error(is)) || is(self.error_code)
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topics.iter().any(|value| value.has_error_matching(is)) || is(self.error_code)
     }
 }
 
@@ -363,8 +363,8 @@ impl Encode for OffsetFetchResponseTopics<'_> {
 
 impl OffsetFetchResponseTopics<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -436,7 +436,7 @@ impl Encode for OffsetFetchResponsePartitions<'_> {
 
 impl OffsetFetchResponsePartitions<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

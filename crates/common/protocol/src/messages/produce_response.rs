@@ -94,8 +94,8 @@ impl Encode for ProduceResponse<'_> {
 
 impl Response for ProduceResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.responses.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.responses.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -166,8 +166,8 @@ impl Encode for TopicProduceResponse<'_> {
 
 impl TopicProduceResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partition_responses.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partition_responses.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -301,7 +301,7 @@ impl Encode for PartitionProduceResponse<'_> {
 
 impl PartitionProduceResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

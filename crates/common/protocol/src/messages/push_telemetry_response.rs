@@ -47,7 +47,7 @@ impl Encode for PushTelemetryResponse {
 
 impl Response for PushTelemetryResponse {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

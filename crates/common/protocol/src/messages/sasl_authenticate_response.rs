@@ -77,7 +77,7 @@ impl Encode for SaslAuthenticateResponse<'_> {
 
 impl Response for SaslAuthenticateResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

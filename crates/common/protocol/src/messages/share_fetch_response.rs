@@ -68,8 +68,8 @@ impl Encode for ShareFetchResponse<'_> {
 
 impl Response for ShareFetchResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.responses.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.responses.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -123,8 +123,8 @@ impl Encode for ShareFetchableTopicResponse<'_> {
 
 impl ShareFetchableTopicResponse<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -192,7 +192,7 @@ impl Encode for PartitionData<'_> {
 
 impl PartitionData<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

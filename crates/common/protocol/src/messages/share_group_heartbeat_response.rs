@@ -70,7 +70,7 @@ impl Encode for ShareGroupHeartbeatResponse<'_> {
 
 impl Response for ShareGroupHeartbeatResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

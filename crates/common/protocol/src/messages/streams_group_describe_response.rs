@@ -51,8 +51,8 @@ impl Encode for StreamsGroupDescribeResponse<'_> {
 
 impl Response for StreamsGroupDescribeResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.groups.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.groups.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -665,7 +665,7 @@ impl Encode for DescribedGroup<'_> {
 
 impl DescribedGroup<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

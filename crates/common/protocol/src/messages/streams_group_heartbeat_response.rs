@@ -159,7 +159,7 @@ impl Encode for StreamsGroupHeartbeatResponse<'_> {
 
 impl Response for StreamsGroupHeartbeatResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -51,7 +51,7 @@ impl Encode for StreamsGroupTopologyDescriptionUpdateResponse<'_> {
 
 impl Response for StreamsGroupTopologyDescriptionUpdateResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

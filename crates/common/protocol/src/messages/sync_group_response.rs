@@ -78,7 +78,7 @@ impl Encode for SyncGroupResponse<'_> {
 
 impl Response for SyncGroupResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -58,8 +58,8 @@ impl Encode for TxnOffsetCommitResponse<'_> {
 
 impl Response for TxnOffsetCommitResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topics.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topics.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -129,8 +129,8 @@ impl Encode for TxnOffsetCommitResponseTopic<'_> {
 
 impl TxnOffsetCommitResponseTopic<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -184,7 +184,7 @@ impl Encode for TxnOffsetCommitResponsePartition {
 
 impl TxnOffsetCommitResponsePartition {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

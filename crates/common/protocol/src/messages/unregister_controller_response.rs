@@ -62,7 +62,7 @@ impl Encode for UnregisterControllerResponse<'_> {
 
 impl Response for UnregisterControllerResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

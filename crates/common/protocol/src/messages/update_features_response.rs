@@ -74,8 +74,8 @@ impl Encode for UpdateFeaturesResponse<'_> {
 
 impl Response for UpdateFeaturesResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        is(self.error_code) || self.results.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        is(self.error_code) || self.results.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -138,7 +138,7 @@ impl Encode for UpdatableFeatureResult<'_> {
 
 impl UpdatableFeatureResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -71,7 +71,7 @@ impl Encode for UpdateRaftVoterResponse<'_> {
 
 impl Response for UpdateRaftVoterResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -48,8 +48,8 @@ impl Encode for WriteTxnMarkersResponse<'_> {
 
 impl Response for WriteTxnMarkersResponse<'_> {
     #[inline]
-    fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.markers.iter().any(|value| value.any_error(is))
+    fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.markers.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -98,8 +98,8 @@ impl Encode for WritableTxnMarkerResult<'_> {
 
 impl WritableTxnMarkerResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.topics.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.topics.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -149,8 +149,8 @@ impl Encode for WritableTxnMarkerTopicResult<'_> {
 
 impl WritableTxnMarkerTopicResult<'_> {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
-        self.partitions.iter().any(|value| value.any_error(is))
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+        self.partitions.iter().any(|value| value.has_error_matching(is))
     }
 }
 
@@ -197,7 +197,7 @@ impl Encode for WritableTxnMarkerPartitionResult {
 
 impl WritableTxnMarkerPartitionResult {
     #[inline]
-    pub(crate) fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
+    pub(crate) fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool {
         is(self.error_code)
     }
 }

@@ -94,7 +94,7 @@ macro_rules! fixed {
         /// [`DecodeError::Truncated`].
         #[inline]
         pub fn $name(&mut self) -> Result<$type, DecodeError> {
-            Ok(<$type>::from_be_bytes(self.fixed_bytes()?))
+            Ok(<$type>::from_be_bytes(self.take_array()?))
         }
     )*};
 }
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    fn fixed_bytes<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+    fn take_array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         match self.rest.split_first_chunk::<N>() {
             Some((chunk, rest)) => {
                 self.rest = rest;
@@ -172,7 +172,7 @@ impl<'a> Reader<'a> {
     /// [`DecodeError::Truncated`].
     #[inline]
     pub fn uuid(&mut self) -> Result<Uuid, DecodeError> {
-        Ok(Uuid::from_bytes(self.fixed_bytes()?))
+        Ok(Uuid::from_bytes(self.take_array()?))
     }
 
     /// Reads an unsigned varint of at most 5 bytes (KIP-482).
@@ -183,7 +183,7 @@ impl<'a> Reader<'a> {
     pub fn uvarint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0_u32;
         for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.fixed_bytes()?;
+            let [byte] = self.take_array()?;
             if shift == 28 && byte > 0x0f {
                 return Err(DecodeError::InvalidVarint);
             }

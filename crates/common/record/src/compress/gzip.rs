@@ -18,7 +18,7 @@ const FLAGS_RESERVED: u8 = 0xe0;
 pub(super) struct Contexts {
     inflate: Option<Decompress>,
     deflate: Option<(i32, Compress)>,
-    checksum: GzipTrailer,
+    checksum: MemberChecksum,
 }
 
 impl Contexts {
@@ -37,24 +37,24 @@ impl Contexts {
             (level.level() as i32, Compress::new(level, false))
         });
         deflate.reset();
-        self.checksum = GzipTrailer::default();
+        self.checksum = MemberChecksum::default();
         Writer { deflate, checksum: &mut self.checksum }
     }
 }
 
 /// The checksum and size in a gzip member's trailer.
-struct GzipTrailer {
+struct MemberChecksum {
     crc: Digest,
     size: u32,
 }
 
-impl Default for GzipTrailer {
+impl Default for MemberChecksum {
     fn default() -> Self {
         Self { crc: Digest::new(CrcAlgorithm::Crc32IsoHdlc), size: 0 }
     }
 }
 
-impl GzipTrailer {
+impl MemberChecksum {
     fn add(&mut self, bytes: &[u8]) {
         self.crc.update(bytes);
         self.size = self.size.wrapping_add(bytes.len() as u32);
@@ -71,7 +71,7 @@ impl GzipTrailer {
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     inflate: &'a mut Decompress,
-    checksum: &'a mut GzipTrailer,
+    checksum: &'a mut MemberChecksum,
     in_member: bool,
     members: u32,
 }
@@ -87,7 +87,7 @@ impl Reader<'_> {
                 }
                 self.rest = skip_header(self.rest).ok_or(CORRUPT)?;
                 self.inflate.reset(false);
-                *self.checksum = GzipTrailer::default();
+                *self.checksum = MemberChecksum::default();
                 self.in_member = true;
             }
             let (read_before, written_before) = (self.inflate.total_in(), self.inflate.total_out());
@@ -135,7 +135,7 @@ fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
 
 pub(crate) struct Writer<'a> {
     deflate: &'a mut Compress,
-    checksum: &'a mut GzipTrailer,
+    checksum: &'a mut MemberChecksum,
 }
 
 impl Writer<'_> {

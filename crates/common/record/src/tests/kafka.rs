@@ -23,13 +23,13 @@ fn vectors() -> BTreeMap<&'static str, Vec<u8>> {
 
 fn base64(text: &str) -> Vec<u8> {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut out, mut bits, mut held) = (Vec::new(), 0_u32, 0);
+    let (mut out, mut bits, mut bit_count) = (Vec::new(), 0_u32, 0);
     for byte in text.bytes() {
         bits = bits << 6 | u32::try_from(ALPHABET.iter().position(|&c| c == byte).unwrap()).unwrap();
-        held += 6;
-        if held >= 8 {
-            held -= 8;
-            out.push((bits >> held) as u8);
+        bit_count += 6;
+        if bit_count >= 8 {
+            bit_count -= 8;
+            out.push((bits >> bit_count) as u8);
         }
     }
     out

@@ -180,7 +180,7 @@ impl Chunk {
     }
 
     /// Returns the samples of each topic's total as (minute, lag) pairs.
-    pub(super) fn topic_minutes(&self) -> impl Iterator<Item = (i64, LagMeasurement)> {
+    pub(super) fn topic_samples(&self) -> impl Iterator<Item = (i64, LagMeasurement)> {
         let (first, length) = (self.first_step(), self.kind.samples_per_row());
         self.topics.values().flat_map(move |cells| {
             (0..length)

@@ -8,7 +8,7 @@ use types::Timestamp;
 
 /// The start of a day, in ms since the Unix epoch.
 const DAY_START_MS: i64 = 1_766_448_000_000;
-const HOUR_IN_MS: i64 = 60 * MINUTE_MS;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 /// Returns a lag of `records` unread records, the first of them written `waiting_ms` ago.
 fn lag(records: i64, waiting_ms: i64, now: i64) -> Count {
@@ -70,21 +70,21 @@ fn history_has_minute_and_hour_resolution() {
     };
     let rounded = |exact: u64| crate::level::dequantize(crate::level::quantize(Some(exact)));
     let last = u64::try_from(minutes - 1).expect("positive");
-    assert_eq!(records(24 * HOUR_IN_MS, None), [(None, MINUTE_MS, 1_440, rounded(last + 7))]);
+    assert_eq!(records(24 * HOUR_MS, None), [(None, MINUTE_MS, 1_440, rounded(last + 7))]);
     let partitions = [
         (None, MINUTE_MS, 60, rounded(last + 7)),
         (Some(0), MINUTE_MS, 60, rounded(last)),
         (Some(1), MINUTE_MS, 60, Some(7)),
     ];
-    assert_eq!(records(HOUR_IN_MS, Some("rides")), partitions);
+    assert_eq!(records(HOUR_MS, Some("rides")), partitions);
     let hours = [
-        (None, HOUR_IN_MS, 73, rounded(last + 7)),
-        (Some(0), HOUR_IN_MS, 73, rounded(last)),
-        (Some(1), HOUR_IN_MS, 73, Some(7)),
+        (None, HOUR_MS, 73, rounded(last + 7)),
+        (Some(0), HOUR_MS, 73, rounded(last)),
+        (Some(1), HOUR_MS, 73, Some(7)),
     ];
-    assert_eq!(records(31 * 24 * HOUR_IN_MS, Some("rides")), hours);
-    assert_eq!(records(HOUR_IN_MS, Some("another")).len(), 1);
-    let all = build_series(&chunks, now, HOUR_IN_MS, None);
+    assert_eq!(records(31 * 24 * HOUR_MS, Some("rides")), hours);
+    assert_eq!(records(HOUR_MS, Some("another")).len(), 1);
+    let all = build_series(&chunks, now, HOUR_MS, None);
     assert!(all[0].samples.iter().all(|measure| measure.time_lag_ms == Some(5_000)), "{all:?}");
 }
 
@@ -93,7 +93,7 @@ fn history_has_minute_and_hour_resolution() {
 fn log_retains_at_most_one_month() {
     let (mut history, mut log, mut sizes) = (GroupHistory::default(), Topic::default(), BTreeSet::new());
     for hour in 0..80 * 24 {
-        let now = DAY_START_MS + hour * HOUR_IN_MS;
+        let now = DAY_START_MS + hour * HOUR_MS;
         let sample = topics(&[("rides", vec![lag(3, 100, now)])]);
         log.write(history.record_sample(Timestamp(now), &sample).iter().map(|chunk| chunk.record("g")));
         if hour > 40 * 24 {
@@ -117,19 +117,19 @@ fn new_coordinator_resumes_history() {
     log.write(first.open().iter().map(|chunk| chunk.record("g")));
     let mut second = GroupHistory::default();
     second.resume(&log.chunks("g"), Timestamp(at(36)));
-    assert_eq!(second.recent().len(), 34);
+    assert_eq!(second.recent_totals().len(), 34);
     for minute in 36..72 {
         log.write(second.record_sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.record("g")));
     }
     let mut chunks = log.chunks("g");
     chunks.extend(second.open().iter().cloned());
-    let found = build_series(&chunks, at(71), 2 * HOUR_IN_MS, None);
+    let found = build_series(&chunks, at(71), 2 * HOUR_MS, None);
     assert_eq!((found.len(), found[0].samples.len()), (1, 72));
     let missing: Vec<usize> = (0..72).filter(|at| found[0].samples[*at] == LagMeasurement::default()).collect();
     assert_eq!(missing, [34, 35], "only the minutes without a coordinator should be missing");
     // Without resuming, the second coordinator's chunks would have overwritten the first one's.
     let retained = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == ChunkKind::TopicMinutes);
-    assert_eq!(retained.map(|chunk| chunk.topic_minutes().count()).sum::<usize>(), 58 + 10);
+    assert_eq!(retained.map(|chunk| chunk.topic_samples().count()).sum::<usize>(), 58 + 10);
 }
 
 #[test]

@@ -219,9 +219,9 @@ fn timers_fire_and_their_records_are_staged() {
     let mut shard = open();
     shard.run_operation(|_, effects| effects.schedule_timer(1, Monotonic(5)));
     shard.tick(Now { mono: Monotonic(4), wall: Timestamp(0) });
-    assert_eq!(shard.staged(), 0);
+    assert_eq!(shard.staged_len(), 0);
     shard.tick(Now { mono: Monotonic(5), wall: Timestamp(0) });
-    assert_eq!((shard.staged(), shard.machine().sum), (1, 1));
+    assert_eq!((shard.staged_len(), shard.machine().sum), (1, 1));
     assert_eq!(shard.next_deadline(), Some(Monotonic(5).plus_millis(1_000)));
 }
 

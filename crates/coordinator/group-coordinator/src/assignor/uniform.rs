@@ -29,9 +29,9 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         let (retained, left) = retain_partitions(index, member.assigned, quota, &holders, &mut free);
         members.push(retained);
         // Leave the extra partition to a later member as long as enough members remain.
-        let yields_extra = left > 0 && may_have_extra && count - index > extra;
-        let left = left - usize::from(yields_extra);
-        extra -= usize::from(may_have_extra && !yields_extra);
+        let skips_extra = left > 0 && may_have_extra && count - index > extra;
+        let left = left - usize::from(skips_extra);
+        extra -= usize::from(may_have_extra && !skips_extra);
         if left > 0 {
             unfilled.push((index, left));
         }
@@ -77,13 +77,13 @@ fn retain_partitions(
     let mut retained = TopicPartitions::new();
     for (topic, partitions) in assigned {
         let Some(holders) = holders.get(topic) else { continue };
-        let is_held = |partition: &i32| {
+        let is_owned = |partition: &i32| {
             usize::try_from(*partition).ok().and_then(|at| holders.get(at)).is_some_and(|holder| *holder == Some(index))
         };
-        let mut held = partitions.iter().copied().filter(is_held);
-        let retained_ids: BTreeSet<i32> = held.by_ref().take(quota).collect();
+        let mut owned = partitions.iter().copied().filter(is_owned);
+        let retained_ids: BTreeSet<i32> = owned.by_ref().take(quota).collect();
         quota -= retained_ids.len();
-        free.extend(held.map(|partition| (*topic, partition)));
+        free.extend(owned.map(|partition| (*topic, partition)));
         if !retained_ids.is_empty() {
             retained.insert(*topic, retained_ids);
         }

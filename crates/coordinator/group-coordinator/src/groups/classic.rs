@@ -143,7 +143,7 @@ impl StepContext<'_> {
         self.now.mono.plus_millis(i64::from(ms))
     }
 
-    fn history(&mut self, event: String) {
+    fn record_event(&mut self, event: String) {
         self.history.event(&self.id, self.now, event);
     }
 }

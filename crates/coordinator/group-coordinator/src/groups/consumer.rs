@@ -3,7 +3,7 @@
 //!
 //! There are three epochs. The group epoch is incremented when members, subscriptions or topics change. The target
 //! epoch is the group epoch for which the target assignment was computed. A member's epoch is the target epoch that it
-//! has reached. A partition has one owner at a time, and is reassigned only when its owner stops reporting it.
+//! has reached.
 //!
 //! The group's state is derived from these epochs. It becomes:
 //!
@@ -11,6 +11,13 @@
 //! - `Reconciling` when the target assignment is computed and some member has not reached it.
 //! - `Stable` when all members have reached the target.
 //! - `Empty` when the last member is removed.
+//!
+//! `reconcile` lists the state transitions of a member.
+//!
+//! Invariants:
+//!
+//! - The target epoch never exceeds the group epoch.
+//! - A partition has one owner at a time, and is reassigned only when its owner stops reporting it or is removed.
 //!
 //! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in [`Sessions`] and
 //! restart when a shard loads.
@@ -33,7 +40,7 @@ pub(crate) mod regex;
 mod step;
 mod target;
 #[cfg(test)]
-pub(crate) mod tests_support;
+pub(crate) mod test_support;
 mod validate;
 
 pub use fence::TopicAuthorizer;
@@ -43,7 +50,7 @@ pub(crate) use heartbeat::heartbeat;
 pub use member::{Member, MemberState, OwnedPartitions};
 pub use regex::ResolvedRegex;
 #[cfg(test)]
-pub(crate) use step::GroupConfigOverride;
+pub(crate) use step::ConfigOverrides;
 pub(crate) use step::{Config, GroupConfigOverrides, StepContext};
 
 use crate::assignor::TopicPartitions;
@@ -242,7 +249,8 @@ impl ConsumerGroup {
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> = members.clone().map(|member| records::current_tombstone(id, member)).collect();
+        let mut all: Vec<Record> =
+            members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
         all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));

@@ -145,7 +145,8 @@ impl ShareGroup {
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> = members.clone().map(|member| records::current_tombstone(id, member)).collect();
+        let mut all: Vec<Record> =
+            members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
         all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));

@@ -44,7 +44,7 @@ impl<C> StepContext<'_, C> {
         self.effects.append_applied(record);
     }
 
-    pub(crate) fn rebalance_history(&mut self, event: String) {
+    pub(crate) fn record_rebalance_event(&mut self, event: String) {
         self.rebalance_history.event(&self.id, self.now, event);
     }
 

@@ -34,7 +34,7 @@ mod step;
 mod target;
 mod tasks;
 #[cfg(test)]
-pub(crate) mod tests_support;
+pub(crate) mod test_support;
 mod topology;
 mod validate;
 
@@ -199,7 +199,8 @@ impl StreamsGroup {
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> = members.clone().map(|member| records::current_tombstone(id, member)).collect();
+        let mut all: Vec<Record> =
+            members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
         all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));

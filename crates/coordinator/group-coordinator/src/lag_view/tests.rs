@@ -1,8 +1,8 @@
 use super::ConsumedTopic;
 use crate::Settings;
-use crate::groups::consumer::tests_support::image;
+use crate::groups::consumer::test_support::image;
 use crate::groups::streams;
-use crate::groups::streams::tests_support::{has, no_delay_settings};
+use crate::groups::streams::test_support::{has, no_delay_settings};
 use crate::testing::{Harness, join_heartbeat, plain_heartbeat};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
@@ -39,7 +39,7 @@ fn lag_covers_partitions_without_committed_offsets() {
 #[test]
 fn streams_group_lag_includes_repartition_topics() {
     let mut world = Harness::with_image(no_delay_settings(), image(&[("text", 2), ("by-word", 2), ("counts", 2)]));
-    let joined = world.streams(&streams::tests_support::join_heartbeat("m", "p")).expect("the member should join");
+    let joined = world.streams(&streams::test_support::join_heartbeat("m", "p")).expect("the member should join");
     world.streams(&has("m", joined.0.member_epoch, "0:0,1;1:0,1")).expect("the heartbeat should succeed");
     let names: Vec<String> = topics(&world).into_iter().map(|(name, ..)| name).collect();
     assert_eq!(names, ["by-word", "text"]);

@@ -228,7 +228,8 @@ impl ConsumerDriver {
                 0 => {
                     let topics = consumer_protocol::assigned_partitions(&synced.assignment)
                         .expect("the assignment should decode");
-                    client.has = topics.into_iter().flat_map(|(_, entry)| entry).map(|one| (Uuid(1), one)).collect();
+                    client.has =
+                        topics.into_iter().flat_map(|(_, partitions)| partitions).map(|one| (Uuid(1), one)).collect();
                     client.next = NextClassicRequest::Heartbeat;
                 }
                 REBALANCE_IN_PROGRESS => client.next = NextClassicRequest::Join,
@@ -408,7 +409,7 @@ impl TestDriver for ConsumerDriver {
                 if let Some(assignment) = response.assignment {
                     let topics = assignment.topic_partitions.into_iter();
                     client.received_assignment = topics
-                        .flat_map(|entry| entry.partitions.into_iter().map(move |one| (entry.topic_id, one)))
+                        .flat_map(|topic| topic.partitions.into_iter().map(move |one| (topic.topic_id, one)))
                         .collect();
                 }
             }

@@ -115,7 +115,7 @@ fn topic_deletion_deletes_share_state() {
 }
 
 #[test]
-fn rewrite_alone_restores_the_full_state() {
+fn snapshot_all_alone_restores_the_full_state() {
     let mut states = ShareStates::new(Settings::default(), image());
     let initial = InitialState { state_epoch: 0, start: 0 };
     let (reply, _) = run_and_apply(&mut states, |states, effects| {

@@ -195,7 +195,7 @@ impl SharePartition {
     /// whether more records can now be acquired.
     pub fn complete_write(&mut self, now: Monotonic, limits: &Limits, write: &Write, is_written: bool) -> bool {
         let start = self.start;
-        let (mut is_free, mut held_until) = (false, self.next_lock_expiry);
+        let (mut is_free, mut earliest_expiry) = (false, self.next_lock_expiry);
         for batch in &write.batches {
             for (_, run) in self.ranges.range_mut(batch.first_offset..=batch.last_offset) {
                 let State::PendingWrite(outcome, lock, number) = &run.state else { continue };
@@ -206,14 +206,14 @@ impl SharePartition {
                     true => State::Is(*outcome),
                     false if lock.expires_at <= now => State::Is(state_after_release(run.count, limits)),
                     false => {
-                        held_until = held_until.into_iter().chain([lock.expires_at]).min();
+                        earliest_expiry = earliest_expiry.into_iter().chain([lock.expires_at]).min();
                         State::Acquired(lock.clone())
                     }
                 };
                 is_free |= run.is_available();
             }
         }
-        self.next_lock_expiry = held_until;
+        self.next_lock_expiry = earliest_expiry;
         self.advance_start_offset();
         is_free || self.start > start
     }
@@ -259,9 +259,9 @@ impl SharePartition {
     }
 
     /// Archives records after their dead-letter write has completed or been abandoned.
-    pub fn archive_dead_letters(&mut self, dead_letters: &DeadLetterRange) -> Option<Write> {
+    pub fn archive_dead_letters(&mut self, range: &DeadLetterRange) -> Option<Write> {
         let mut batches = Vec::new();
-        for (first_offset, run) in self.ranges_within(dead_letters.first, dead_letters.last) {
+        for (first_offset, run) in self.ranges_within(range.first, range.last) {
             if run.state == State::Is(DeliveryState::Archiving) {
                 run.state = State::Is(DeliveryState::Archived);
                 let state = DeliveryState::Archived.code();

@@ -206,25 +206,29 @@ impl SharePartition {
                 self.lock_new(acquisition, from, end, end);
             }
             AcquireMode::RecordLimit => {
-                let held_to = end.min(first + acquisition.remaining - 1);
-                self.lock_new(acquisition, first, end, held_to);
+                let last_locked = end.min(first + acquisition.remaining - 1);
+                self.lock_new(acquisition, first, end, last_locked);
             }
         }
         self.next = self.next.max(end + 1);
         end
     }
 
-    /// Acquires records up to `held_to`. The rest of the range stays available.
-    fn lock_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64, held_to: i64) {
+    /// Acquires records up to `last_locked`. The rest of the range stays available.
+    fn lock_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64, last_locked: i64) {
         let original_range = (first, last);
-        let held =
-            InFlightRange { last: held_to, count: 1, state: State::Acquired(acquisition.lock.clone()), original_range };
-        self.ranges.insert(first, held);
-        if held_to < last {
+        let locked = InFlightRange {
+            last: last_locked,
+            count: 1,
+            state: State::Acquired(acquisition.lock.clone()),
+            original_range,
+        };
+        self.ranges.insert(first, locked);
+        if last_locked < last {
             let free = InFlightRange { last, count: 0, state: State::Is(DeliveryState::Available), original_range };
-            self.ranges.insert(held_to + 1, free);
+            self.ranges.insert(last_locked + 1, free);
         }
-        acquisition.add_acquired(first, held_to, 1);
+        acquisition.add_acquired(first, last_locked, 1);
     }
 
     /// Reacquires the available records of a previously acquired range. Records with a high delivery count are handed

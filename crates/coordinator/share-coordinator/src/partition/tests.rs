@@ -171,8 +171,8 @@ fn check(script: &str) {
             continue;
         }
         let (event, expected) = line.split_once("=>").unwrap_or((line, ""));
-        let ack = play.event(&event.split_whitespace().collect::<Vec<_>>());
-        assert_eq!(ack, expected.trim(), "line {}: {line}\n{:#?}", at + 1, play.partition);
+        let actual = play.event(&event.split_whitespace().collect::<Vec<_>>());
+        assert_eq!(actual, expected.trim(), "line {}: {line}\n{:#?}", at + 1, play.partition);
     }
 }
 
@@ -208,15 +208,15 @@ fn random_members_complete_every_record() {
                     play.acquire(member, 1 + rng.below(12) as i64, options);
                 }
                 _ => {
-                    let held = play.partition.ranges.iter().find_map(|(first, run)| match &run.state {
+                    let locked_range = play.partition.ranges.iter().find_map(|(first, run)| match &run.state {
                         State::Acquired(lock) if *lock.member == *member => Some((*first, run.last)),
                         _ => None,
                     });
-                    let Some((first, last)) = held else { continue };
+                    let Some((first, last)) = locked_range else { continue };
                     let last = first + rng.below((last - first + 1) as u64) as i64;
                     let one = Acknowledgement { first, last, ack_types: vec![rng.below(5) as i8] };
-                    let ack = play.acknowledge(member, &[one], rng.below(5) > 0);
-                    assert!(ack.starts_with("from") || ack == "nothing", "seed {seed}: {ack}");
+                    let outcome = play.acknowledge(member, &[one], rng.below(5) > 0);
+                    assert!(outcome.starts_with("from") || outcome == "nothing", "seed {seed}: {outcome}");
                 }
             }
             check_invariants(&play, seed);

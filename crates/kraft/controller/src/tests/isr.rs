@@ -233,7 +233,7 @@ fn dropping_a_replica_bumps_the_leader_epoch() {
 }
 
 #[test]
-fn replication_factor_during_reassignment_is_the_targets() {
+fn replication_factor_during_reassignment_is_that_of_target_replicas() {
     let mut rig = fixture();
     assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
     assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
@@ -256,7 +256,7 @@ fn restart(rig: &mut ControllerFixture, node: i32, previous_broker_epoch: i64) {
 
 /// Observed with Apache Kafka 4.4.0 in December 2026: three replicas, `min.insync.replicas=2`, no unclean elections.
 #[test]
-fn after_three_kills_the_last_known_leader_leads_as_in_kafka() {
+fn last_known_leader_is_elected_after_all_replicas_crash() {
     let mut rig = elr_fixture();
     let state = |rig: &ControllerFixture| {
         let now = partition(rig);

@@ -114,7 +114,7 @@ fn offline_log_dir_affects_only_its_own_partitions() {
 }
 
 #[test]
-fn leader_returns_only_with_its_log_dir() {
+fn leader_is_reelected_only_when_its_log_dir_is_online() {
     let mut rig = fixture();
     create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)]]);
     // As after a crash: the broker was never fenced and still leads a partition that it cannot open.

@@ -152,7 +152,7 @@ impl Quorum {
     fn start(&mut self, out: &mut Vec<Output>) {
         match self.state.leader {
             _ if self.is_voter() && self.majority() == 1 => self.become_candidate(out),
-            Some(leader) if leader != self.local() => self.become_follower(leader, out),
+            Some(leader) if leader != self.local_id() => self.become_follower(leader, out),
             _ => self.back_off_election(out),
         }
     }
@@ -194,7 +194,7 @@ impl Quorum {
     /// time, so their deadlines are staggered: two concurrent candidates would both wait for the unresponsive node's
     /// vote.
     pub(super) fn fetch_deadline(&self) -> Monotonic {
-        let rank = self.voter_states.keys().position(|node| *node == self.local()).unwrap_or(0);
+        let rank = self.voter_states.keys().position(|node| *node == self.local_id()).unwrap_or(0);
         let timing = self.settings.timeouts;
         self.now.plus(timing.fetch_timeout + timing.election_stagger * u32::try_from(rank).unwrap_or(0))
     }
@@ -229,7 +229,7 @@ impl Quorum {
     /// An observer does not adopt an epoch without a leader. The only voter in that epoch may be gone, and the observer
     /// could then never follow a leader of an earlier epoch.
     pub(super) fn learn_leader(&mut self, epoch: LeaderEpoch, leader: Option<NodeId>, out: &mut Vec<Output>) {
-        let leader = leader.filter(|leader| *leader != self.local());
+        let leader = leader.filter(|leader| *leader != self.local_id());
         let is_newer = epoch > self.state.epoch;
         match leader {
             Some(leader) if is_newer || (epoch == self.state.epoch && self.should_follow(leader)) => {
@@ -250,7 +250,7 @@ impl Quorum {
 
     /// Starts a new epoch and votes for itself. A sole voter wins immediately.
     pub(super) fn become_candidate(&mut self, out: &mut Vec<Output>) {
-        let me = (self.local(), self.settings.local.directory_id);
+        let me = (self.local_id(), self.settings.local_replica.directory_id);
         self.set_election_state(LeaderEpoch(self.state.epoch.0 + 1), None, Some(me), out);
         self.request_votes(false, out);
     }
@@ -260,7 +260,7 @@ impl Quorum {
         let deadline = self.election_deadline();
         let mut votes = Votes::default();
         if self.is_voter() {
-            votes.granted.insert(self.local());
+            votes.granted.insert(self.local_id());
         }
         self.transition_to(Role::Campaigning { pre_vote, votes, deadline, retry_at: self.now }, out);
         self.send_vote_requests(out);
@@ -288,7 +288,7 @@ impl Quorum {
         *retry_at = next;
         let request = |voter| VoteRequest {
             epoch: self.state.epoch,
-            directory_id: self.settings.local.directory_id,
+            directory_id: self.settings.local_replica.directory_id,
             voter_directory_id: self.voter_states[&voter].directory_id,
             log_end: self.log.last_epoch_end(),
             pre_vote: *pre_vote,
@@ -305,11 +305,11 @@ impl Quorum {
             self.become_unattached(request.epoch, out);
         }
         let up_to_date = request.log_end >= self.log.last_epoch_end();
-        let local_dir = self.settings.local.directory_id;
+        let local_dir = self.settings.local_replica.directory_id;
         let is_for_self =
             [local_dir, Uuid::ZERO].contains(&request.voter_directory_id) || self.has(InjectedBug::ReplacedDiskVotes);
         // Otherwise an observer with the most up-to-date log would block the election.
-        self.must_campaign |= request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
+        self.must_start_election |= request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
         let granted = is_for_self
             && request.epoch == self.state.epoch
             && if request.pre_vote {
@@ -404,7 +404,7 @@ impl Quorum {
     }
 
     pub(super) fn become_leader(&mut self, out: &mut Vec<Output>) {
-        let me = self.local();
+        let me = self.local_id();
         for (node, state) in &mut self.voter_states {
             state.durable_end = if *node == me { self.durable_end } else { Offset::NONE };
         }
@@ -515,7 +515,7 @@ impl Quorum {
 
     /// Schedules an election according to this node's position in `successors`, if it follows `leader`.
     fn schedule_successor_election(&mut self, leader: NodeId, successors: &[NodeId]) {
-        let rank = successors.iter().position(|node| *node == self.local()).unwrap_or(successors.len());
+        let rank = successors.iter().position(|node| *node == self.local_id()).unwrap_or(successors.len());
         let step = self.settings.timeouts.election_stagger;
         let delay = step * u32::try_from(rank).unwrap_or(u32::MAX) + self.jitter(step / 2);
         let deadline = self.now.plus(delay);

@@ -20,7 +20,7 @@ use types::{NodeId, Offset};
 impl Quorum {
     /// Applies the current voter set to the per-voter state.
     pub(super) fn on_voters_changed(&mut self) {
-        let (me, durable_end) = (self.local(), self.durable_end);
+        let (me, durable_end) = (self.local_id(), self.durable_end);
         let state = |voter: &Voter| {
             let known = self.voter_states.get(&voter.node).filter(|state| state.directory_id == voter.directory_id);
             let durable_end = if voter.node == me { durable_end } else { Offset::NONE };
@@ -38,14 +38,14 @@ impl Quorum {
     /// the others may need it until that record is committed. If it does not know what is committed, it finds out from
     /// a candidate's request.
     pub(super) fn may_lead(&self) -> bool {
-        let me = &self.settings.local;
+        let me = &self.settings.local_replica;
         let was_voter = || self.voters.voters_at(self.high_watermark).has(me.node, me.directory_id);
-        self.is_voter() || self.must_campaign || was_voter()
+        self.is_voter() || self.must_start_election || was_voter()
     }
 
     /// Returns this node's entry as it should appear in `voters`.
     fn described(&self, voters: &VoterSet) -> Voter {
-        let mut me = self.settings.local.clone();
+        let mut me = self.settings.local_replica.clone();
         if let Some(known) = voters.voters.get(&me.node).filter(|_| me.endpoints.is_empty()) {
             me.endpoints.clone_from(&known.endpoints);
         }
@@ -58,7 +58,7 @@ impl Quorum {
         let latest = self.voters.latest();
         let mut voters = latest.clone();
         if self.is_voter() {
-            voters.voters.insert(self.local(), self.described(latest));
+            voters.voters.insert(self.local_id(), self.described(latest));
         }
         let is_changed = self.voters.latest_offset() == Offset::NONE || voters != *latest;
         (latest.kraft_version > 0 && is_changed).then_some(voters)
@@ -127,7 +127,7 @@ impl Quorum {
             VoterChange::Upgrade if voters.kraft_version > 0 => return Ok(None),
             VoterChange::Upgrade => {
                 let mut reported_voters = reported_voters.clone();
-                reported_voters.insert(self.settings.local.node, self.described(&voters));
+                reported_voters.insert(self.settings.local_replica.node, self.described(&voters));
                 reported_voters.retain(|node, voter| voters.voters.contains_key(node) && voter.max_kraft_version > 0);
                 if reported_voters.len() < voters.voters.len() {
                     return Err(VoterChangeOutcome::VoterNotReady);
@@ -166,7 +166,7 @@ impl Quorum {
         let timeout = self.settings.timeouts.voter_liveness_timeout();
         let lives = |voter: &&Voter| {
             let replica = replicas.get(&voter.node).filter(|state| voters.has(voter.node, state.directory_id));
-            voter.node == self.local() || replica.is_some_and(|state| self.now.since(state.fetched_at) < timeout)
+            voter.node == self.local_id() || replica.is_some_and(|state| self.now.since(state.fetched_at) < timeout)
         };
         voters.voters.values().filter(lives).count() > voters.voters.len() / 2
     }
@@ -197,7 +197,7 @@ impl Quorum {
     /// Disables auto-join once this node has been a voter, so that it does not rejoin after being removed. Returns true
     /// if this call disabled it. The server then persists that for this disk; see [`super::Settings::auto_join`].
     pub fn disable_auto_join(&mut self) -> bool {
-        let me = &self.settings.local;
+        let me = &self.settings.local_replica;
         let ends = self.settings.auto_join && self.voters.was_voter(me.node, me.directory_id, self.high_watermark);
         self.settings.auto_join &= !ends;
         ends
@@ -205,7 +205,7 @@ impl Quorum {
 
     /// Returns the change, if any, that brings this node's entry in the voters record up to date.
     fn needed_voter_change(&self, is_acked: bool) -> Option<VoterChange> {
-        let (voters, me) = (self.voters.latest(), &self.settings.local);
+        let (voters, me) = (self.voters.latest(), &self.settings.local_replica);
         match voters.voters.get(&me.node) {
             Some(known) if voters.has(me.node, me.directory_id) => {
                 let voter = self.described(voters);

@@ -70,7 +70,7 @@ impl Quorum {
         let request = FetchRequest {
             correlation: self.correlation,
             epoch: self.state.epoch,
-            directory_id: self.settings.local.directory_id,
+            directory_id: self.settings.local_replica.directory_id,
             log_end: self.log.last_epoch_end(),
             high_watermark: self.high_watermark,
         };
@@ -112,7 +112,7 @@ impl Quorum {
         }
         let is_voter = self.has_voter(from, request.directory_id);
         self.record_fetch(from, &request);
-        let floor = self.log.before_start();
+        let floor = self.log.epoch_before_start();
         if request.log_end.end < floor.end || request.log_end.epoch < floor.epoch {
             response.snapshot = self.snapshot;
             return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
@@ -126,7 +126,7 @@ impl Quorum {
             response.diverging = Some(EpochEnd { epoch, ..known });
             return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
         }
-        if is_voter && from != self.local() {
+        if is_voter && from != self.local_id() {
             self.on_durable(from, request.log_end.end, out);
         }
         self.delay_fetch(from, id, request, out);
@@ -169,7 +169,7 @@ impl Quorum {
         for DelayedQuorumFetch { request, fetch, .. } in due {
             let response = self.fetch_response(&fetch);
             out.push(if fetch.log_end.end < self.log_end() {
-                Output::RespondWithRecords { request, from: fetch.log_end.end, response }
+                Output::RespondWithRecords { request, start_offset: fetch.log_end.end, response }
             } else {
                 Output::Respond { request, response: Response::Fetch(response) }
             });
@@ -210,7 +210,7 @@ impl Quorum {
         }
         following.fetched = true;
         following.deadline = deadline;
-        (self.must_campaign, self.last_leader) = (false, Some((from, now)));
+        (self.must_start_election, self.last_leader) = (false, Some((from, now)));
         if let Some(snapshot) = response.snapshot {
             following.fetching_snapshot = Some(snapshot);
             return out.push(Output::Load { from, snapshot });
@@ -249,7 +249,7 @@ impl Quorum {
             self.durable_end = self.durable_end.min(end);
             self.voters.truncate(end);
             self.on_voters_changed();
-            let me = self.local();
+            let me = self.local_id();
             if let Some(state) = self.voter_states.get_mut(&me) {
                 state.durable_end = state.durable_end.min(end);
             }

@@ -18,7 +18,7 @@ fn settings(voters: i32, dynamic: bool) -> Settings {
     };
     let all = Voters { voters: (1..=voters).map(voter).collect() };
     Settings {
-        local: Voter { directory_id: Uuid(1_001), ..voter(1) },
+        local_replica: Voter { directory_id: Uuid(1_001), ..voter(1) },
         voters: VoterSet { kraft_version: i16::from(dynamic), ..VoterSet::from_voters_record(all) },
         bootstrap: vec![],
         auto_join: false,
@@ -33,7 +33,7 @@ fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Outp
     let log = LogEpochs::new(EpochEnd::EMPTY, [], Offset(log_end));
     let mut quorum = Quorum::new(settings, ElectionState::unattached(vec![]), log, first);
     let mut out = Vec::new();
-    quorum.campaign(Timestamp(5), &mut out);
+    quorum.start_election(Timestamp(5), &mut out);
     (quorum, out)
 }
 
@@ -161,7 +161,7 @@ fn r14_follower_halts_instead_of_truncating_committed_records() {
 /// frozen.
 fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
     let mut settings = Settings { seed, ..settings(3, false) };
-    settings.local.node = NodeId(9);
+    settings.local_replica.node = NodeId(9);
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
     let state = ElectionState { epoch: LeaderEpoch(1), leader: Some(NodeId(2)), ..ElectionState::unattached(vec![]) };
     let mut observer = Quorum::new(settings, state, LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO), first);

@@ -1,6 +1,6 @@
 //! PKCS #12 stores (RFC 7292), as keytool and openssl write them.
 
-use super::{KeyEntry, KeyStore, chain};
+use super::{KeyEntry, KeyStore, build_chain};
 use crate::encrypted_key::WRONG_PASSWORD;
 use crate::secret::Secret;
 use p12_keystore::Pkcs12Archive;
@@ -36,7 +36,7 @@ pub(super) fn read(
         let id = bag.local_key_id.as_ref().map(|id| &id.0);
         let leaf = archive.certs.iter().position(|other| id.is_some() && other.local_key_id.as_ref() == id);
         // A store with a single key need not tag its certificate, which then comes first.
-        let chain = all.get(leaf.unwrap_or(0)).map_or_else(Vec::new, |leaf| chain(leaf.clone(), &all));
+        let chain = all.get(leaf.unwrap_or(0)).map_or_else(Vec::new, |leaf| build_chain(leaf.clone(), &all));
         keys.push(KeyEntry { key: bag.key.as_der().to_vec(), chain });
     }
     let is_in_chain = |certificate: &Vec<u8>| keys.iter().any(|entry| entry.chain.contains(certificate));

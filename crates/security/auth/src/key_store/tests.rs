@@ -62,7 +62,7 @@ fn malformed_store_is_reported() {
 }
 
 #[test]
-fn a_pkcs12_store_may_have_no_password_or_two() {
+fn pkcs12_store_loads_with_no_password_or_separate_key_password() {
     assert_eq!(
         names(&store("trust-clear.p12", "").expect("the store should not require a password").certificates),
         ["CN=Test CA"]

@@ -104,9 +104,9 @@ fn scram_accepts_username_from_the_enclosing_protocol() {
 #[test]
 fn s26_unknown_user_and_wrong_password_are_indistinguishable() {
     for mechanism in PASSWORD_MECHANISMS {
-        let invalid =
+        let wrong_password =
             login(mechanism, &password("alice", "wrong", false)).expect_err("a wrong password should be rejected");
-        assert_eq!(login(mechanism, &password("carol", "right", false)), Err(invalid), "{mechanism}");
+        assert_eq!(login(mechanism, &password("carol", "right", false)), Err(wrong_password), "{mechanism}");
     }
     let error = login(Mechanism::Plain, &password("carol", "x", false))
         .expect_err("an unknown user should be rejected")

@@ -1,6 +1,6 @@
 //! Filter expression parser. `not` binds tighter than `and`, which binds tighter than `or`.
 
-use super::{Compare, Expression, Literal, Operand, Test};
+use super::{CompareOp, Expression, Literal, Operand, Test};
 use crate::json::PathStep;
 use regex::bytes::RegexBuilder;
 use std::fmt;
@@ -175,22 +175,22 @@ impl Parser {
             });
         }
         let operators = [
-            ("==", Compare::Equal),
-            ("=", Compare::Equal),
-            ("!=", Compare::NotEqual),
-            ("<>", Compare::NotEqual),
-            ("<=", Compare::LessOrEqual),
-            (">=", Compare::GreaterOrEqual),
-            ("<", Compare::Less),
-            (">", Compare::Greater),
+            ("==", CompareOp::Equal),
+            ("=", CompareOp::Equal),
+            ("!=", CompareOp::NotEqual),
+            ("<>", CompareOp::NotEqual),
+            ("<=", CompareOp::LessOrEqual),
+            (">=", CompareOp::GreaterOrEqual),
+            ("<", CompareOp::Less),
+            (">", CompareOp::Greater),
         ];
         let Some((_, op)) = operators.into_iter().find(|(symbol, _)| self.consume_symbol(symbol)) else {
             return Err(self.syntax_error("expected one of = != < <= > >= contains matches"));
         };
         match (self.parse_literal()?, op) {
             (Some(text), op) => Ok(Expression::Test(operand, Test::Compare(op, Literal::new(&text)))),
-            (None, Compare::Equal) => Ok(Expression::Test(operand, Test::IsNull)),
-            (None, Compare::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Test::IsNull)))),
+            (None, CompareOp::Equal) => Ok(Expression::Test(operand, Test::IsNull)),
+            (None, CompareOp::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Test::IsNull)))),
             (None, _) => Err(self.syntax_error("null can only be compared with = or !=")),
         }
     }

@@ -120,7 +120,7 @@ fn text_and_key_filters_match() {
         value: None,
         headers: &none,
     };
-    let all = Filter::all(vec![Filter::with_key("lagos-7"), Filter::containing("gos")]);
+    let all = Filter::all_of(vec![Filter::with_key("lagos-7"), Filter::containing("gos")]);
     assert!(all.matches(&record));
     assert!(!Filter::with_key("lagos").matches(&record) && !Filter::containing("Lagos").matches(&record));
 }

@@ -38,7 +38,7 @@ impl SearchCriteria {
         }
         let isolation = if query.is_set("uncommitted") { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
         Ok(SearchCriteria {
-            filter: (!filters.is_empty()).then(|| Filter::all(filters)),
+            filter: (!filters.is_empty()).then(|| Filter::all_of(filters)),
             key: query.get("key").map(str::to_owned),
             partition: query.read("partition")?,
             time_range: (query.read("from")?, query.read("to")?),

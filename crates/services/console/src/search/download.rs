@@ -14,7 +14,7 @@ use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
 use tokio::time::{Duration, timeout};
 
-const CSV: &str = "text/csv; charset=utf-8";
+const CSV_CONTENT_TYPE: &str = "text/csv; charset=utf-8";
 const COLUMNS: &str = "partition,offset,timestamp,key,value,headers\r\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) async fn download(service: &Rc<Service>, ctx: Rc<UserContext>, topic:
     let remaining = query.read::<u64>("limit")?.unwrap_or(u64::MAX);
     let (format, ending, content_type) = match query.get("as") {
         None | Some("jsonl") => (Format::JsonLines, "jsonl", NDJSON_CONTENT_TYPE),
-        Some("csv") => (Format::Csv, "csv", CSV),
+        Some("csv") => (Format::Csv, "csv", CSV_CONTENT_TYPE),
         Some(other) => return Err(HttpError::bad_request(format!("`as` must be jsonl or csv, not `{other}`"))),
     };
     let ranges = criteria.offset_ranges(&ctx.client, topic).await?;
@@ -140,12 +140,17 @@ impl File<'_> {
             return format!("{line}\n");
         }
         let headers = if headers.is_empty() { Value::Null } else { json!(Value::from(headers).to_string()) };
-        format!("{partition},{offset},{timestamp},{},{},{}\r\n", csv_cell(&key), csv_cell(&value), csv_cell(&headers))
+        format!(
+            "{partition},{offset},{timestamp},{},{},{}\r\n",
+            format_csv_cell(&key),
+            format_csv_cell(&value),
+            format_csv_cell(&headers)
+        )
     }
 }
 
 /// Formats a CSV cell (RFC 4180). Text that a spreadsheet would evaluate as a formula is prefixed with an apostrophe.
-fn csv_cell(value: &Value) -> String {
+fn format_csv_cell(value: &Value) -> String {
     let text = match value {
         Value::Null => return String::new(),
         Value::String(text) => text.clone(),
@@ -163,14 +168,17 @@ fn csv_cell(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::csv_cell;
+    use super::format_csv_cell;
     use serde_json::{Value, json};
 
     #[test]
     fn csv_cells_are_quoted_and_formulas_are_escaped() {
-        assert_eq!(csv_cell(&json!("a,\"b\"\n")), "\"a,\"\"b\"\"\n\"");
-        assert_eq!((csv_cell(&Value::Null).as_str(), csv_cell(&json!("")).as_str()), ("", "\"\""));
-        assert_eq!((csv_cell(&json!("-5.10")).as_str(), csv_cell(&json!("=1+1")).as_str()), ("-5.10", "'=1+1"));
-        assert_eq!(csv_cell(&json!({"hex": "00ff"})), "\"{\"\"hex\"\":\"\"00ff\"\"}\"");
+        assert_eq!(format_csv_cell(&json!("a,\"b\"\n")), "\"a,\"\"b\"\"\n\"");
+        assert_eq!((format_csv_cell(&Value::Null).as_str(), format_csv_cell(&json!("")).as_str()), ("", "\"\""));
+        assert_eq!(
+            (format_csv_cell(&json!("-5.10")).as_str(), format_csv_cell(&json!("=1+1")).as_str()),
+            ("-5.10", "'=1+1")
+        );
+        assert_eq!(format_csv_cell(&json!({"hex": "00ff"})), "\"{\"\"hex\"\":\"\"00ff\"\"}\"");
     }
 }

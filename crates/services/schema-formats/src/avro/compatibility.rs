@@ -1,15 +1,15 @@
 //! Checks whether a reader schema can read everything that a writer schema allows. Follows "Schema Resolution" in the
 //! Avro specification, as Avro's Java library checks it without seeing any data.
 
-use super::{Body, Field, Kind, MAX_DEPTH, Name, Named, Node, Schema};
-use crate::difference::{Difference, RoleLabels};
+use super::{Body, Field, Kind, MAX_DEPTH, Name, NamedType, Node, Schema};
+use crate::difference::{Difference, ReaderWriterLabels};
 use std::collections::BTreeMap;
 
 /// Maximum number of reported incompatibilities. Those of a widely used type would otherwise be repeated for every use.
 const MAX_DIFFERENCES: usize = 50;
 
-pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: RoleLabels) -> Vec<Difference> {
-    let mut check = Check { reader, writer, roles, cache: BTreeMap::new(), depth: 0, differences: Vec::new() };
+pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, labels: ReaderWriterLabels) -> Vec<Difference> {
+    let mut check = Check { reader, writer, labels, cache: BTreeMap::new(), depth: 0, differences: Vec::new() };
     check.nodes(&reader.root, &writer.root, "/");
     check.differences
 }
@@ -17,7 +17,7 @@ pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: Ro
 struct Check<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
-    roles: RoleLabels,
+    labels: ReaderWriterLabels,
     /// Results for the pairs of named types compared so far. A pair in progress counts as compatible, so that recursive
     /// types terminate.
     cache: BTreeMap<(usize, usize), Vec<Difference>>,
@@ -40,7 +40,7 @@ impl Check<'_> {
             (Kind::Map(reader), Kind::Map(writer)) => self.nodes(reader, writer, &child_path(path, "values")),
             (Kind::Named(reader), Kind::Named(writer)) => self.check_named(*reader, *writer, path),
             _ if can_read(&reader.kind, &writer.kind) => {}
-            _ => self.type_mismatch(reader, writer, path),
+            _ => self.report_type_mismatch(reader, writer, path),
         }
     }
 
@@ -57,7 +57,7 @@ impl Check<'_> {
         }
         let description = format!(
             "The {} schema is missing a type inside a union field at path '{path}' in the {} schema",
-            self.roles.reader, self.roles.writer
+            self.labels.reader, self.labels.writer
         );
         let detail = format!("reader union lacking writer type: {}", type_label(self.writer, writer));
         self.add("MISSING_UNION_BRANCH", path, description, detail);
@@ -82,8 +82,8 @@ impl Check<'_> {
         self.cache.insert((reader, writer), self.differences[before..].to_vec());
     }
 
-    fn check_definitions(&mut self, reader: &Named, writer: &Named, path: &str) {
-        let RoleLabels { reader: new, writer: old } = self.roles;
+    fn check_definitions(&mut self, reader: &NamedType, writer: &NamedType, path: &str) {
+        let ReaderWriterLabels { reader: new, writer: old } = self.labels;
         match (&reader.body, &writer.body) {
             (Body::Record { .. }, Body::Record { .. })
             | (Body::Enum { .. }, Body::Enum { .. })
@@ -117,7 +117,7 @@ impl Check<'_> {
                 self.add("FIXED_SIZE_MISMATCH", &path, description, format!("expected: {written}, found: {size}"));
             }
             (Body::Fixed { .. }, Body::Fixed { .. }) => {}
-            _ => self.kind_mismatch(kind_name(reader), kind_name(writer), path),
+            _ => self.report_kind_mismatch(kind_name(reader), kind_name(writer), path),
         }
     }
 
@@ -129,14 +129,14 @@ impl Check<'_> {
             (Some(_), Some(_)) => {
                 let description = format!(
                     "The field '{}' at path '{path}' in the {} schema matches more than one field of the {} schema",
-                    field.name, self.roles.reader, self.roles.writer
+                    field.name, self.labels.reader, self.labels.writer
                 );
                 self.add("READER_FIELD_AMBIGUOUS", path, description, field.name.clone());
             }
             (None, _) if field.default.is_none() => {
                 let description = format!(
                     "The field '{}' at path '{path}' in the {} schema has no default value and is missing in the {} schema",
-                    field.name, self.roles.reader, self.roles.writer
+                    field.name, self.labels.reader, self.labels.writer
                 );
                 self.add("READER_FIELD_MISSING_DEFAULT_VALUE", path, description, field.name.clone());
             }
@@ -144,12 +144,12 @@ impl Check<'_> {
         }
     }
 
-    fn type_mismatch(&mut self, reader: &Node, writer: &Node, path: &str) {
-        self.kind_mismatch(&type_label(self.reader, reader), &type_label(self.writer, writer), path);
+    fn report_type_mismatch(&mut self, reader: &Node, writer: &Node, path: &str) {
+        self.report_kind_mismatch(&type_label(self.reader, reader), &type_label(self.writer, writer), path);
     }
 
-    fn kind_mismatch(&mut self, reader: &str, writer: &str, path: &str) {
-        let RoleLabels { reader: new, writer: old } = self.roles;
+    fn report_kind_mismatch(&mut self, reader: &str, writer: &str, path: &str) {
+        let ReaderWriterLabels { reader: new, writer: old } = self.labels;
         let description =
             format!("The type (path '{path}') of a field in the {new} schema does not match with the {old} schema");
         let detail = format!("reader type: {reader} not compatible with writer type: {writer}");
@@ -176,11 +176,11 @@ fn can_read(reader: &Kind, writer: &Kind) -> bool {
 }
 
 /// Returns whether two types match by unqualified name or by a fully qualified alias.
-pub(super) fn names_match(reader: &Named, writer: &Name) -> bool {
+pub(super) fn names_match(reader: &NamedType, writer: &Name) -> bool {
     reader.name.name == writer.name || reader.aliases.contains(writer)
 }
 
-fn kind_name(named: &Named) -> &'static str {
+fn kind_name(named: &NamedType) -> &'static str {
     match named.body {
         Body::Record { .. } => "RECORD",
         Body::Enum { .. } => "ENUM",

@@ -41,8 +41,8 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
 pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Vec<u8>, Invalid> {
     let digits = scaled_digits(text, scale)?;
     if digits.len() > precision.min(MAX_DIGITS) {
-        let integer = precision.min(MAX_DIGITS).saturating_sub(scale);
-        return Err(Invalid(format!("{text} has more than {integer} digits before the decimal point")));
+        let max_integer_digits = precision.min(MAX_DIGITS).saturating_sub(scale);
+        return Err(Invalid(format!("{text} has more than {max_integer_digits} digits before the decimal point")));
     }
     let mut bytes = vec![0; digits.len() / 2 + 1];
     for digit in digits {

@@ -16,9 +16,9 @@ pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, Invalid> {
 
 /// Decodes a value of a type within the schema.
 pub(super) fn decode_node(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<Value, Invalid> {
-    let mut decoder = Decoder { schema, rest: bytes, values_left: bytes.len() + EMPTY_VALUES_MAX };
+    let mut decoder = Decoder { schema, remaining: bytes, values_left: bytes.len() + EMPTY_VALUES_MAX };
     let value = decoder.value(node, 0)?;
-    match decoder.rest.len() {
+    match decoder.remaining.len() {
         0 => Ok(value),
         left => Err(Invalid(format!("{left} bytes remain after the value: it was written with a different schema"))),
     }
@@ -26,7 +26,7 @@ pub(super) fn decode_node(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<
 
 struct Decoder<'a> {
     schema: &'a Schema,
-    rest: &'a [u8],
+    remaining: &'a [u8],
     values_left: usize,
 }
 
@@ -124,10 +124,10 @@ impl<'a> Decoder<'a> {
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], Invalid> {
-        let (head, rest) = self.rest.split_at_checked(len).ok_or_else(|| {
-            Invalid(format!("unexpected end of data: needed {len} bytes, but {} remain", self.rest.len()))
+        let (head, rest) = self.remaining.split_at_checked(len).ok_or_else(|| {
+            Invalid(format!("unexpected end of data: needed {len} bytes, but {} remain", self.remaining.len()))
         })?;
-        self.rest = rest;
+        self.remaining = rest;
         Ok(head)
     }
 

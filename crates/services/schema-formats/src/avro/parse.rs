@@ -1,6 +1,6 @@
 //! Parses Avro schema text. The JSON parser bounds the nesting depth.
 
-use super::{Body, Field, Kind, Name, Named, Node, Schema};
+use super::{Body, Field, Kind, Name, NamedType, Node, Schema};
 use crate::parsing::{Import, Invalid};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ fn json(text: &str) -> Result<Json, Invalid> {
 #[derive(Default)]
 struct Parser {
     /// The named types. An entry is `None` while its fields are parsed, since they may already refer to it.
-    names: Vec<Option<Named>>,
+    names: Vec<Option<NamedType>>,
     index_by_name: BTreeMap<String, usize>,
 }
 
@@ -131,7 +131,7 @@ impl Parser {
             attributes.shift_remove("default");
         }
         let doc = string(object, "doc")?.map(str::to_owned);
-        self.names[index] = Some(Named { name, doc, aliases, attributes, body });
+        self.names[index] = Some(NamedType { name, doc, aliases, attributes, body });
         Ok(Node { kind: Kind::Named(index), attributes: Map::new() })
     }
 

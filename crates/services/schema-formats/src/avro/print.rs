@@ -1,6 +1,6 @@
 //! Prints a schema byte for byte as Avro's Java library does, because registries look up schemas by this text.
 
-use super::{Body, Field, Kind, MAX_DEPTH, Name, Named, Node, Schema};
+use super::{Body, Field, Kind, MAX_DEPTH, Name, NamedType, Node, Schema};
 use crate::text::json;
 use serde_json::{Map, Value as Json};
 
@@ -17,14 +17,15 @@ pub(super) enum Style {
 pub(super) fn print(schema: &Schema, style: Style) -> String {
     let known = if style == Style::Resolved { 0 } else { schema.imported_count };
     let printed = (0..schema.names.len()).map(|index| index < known).collect();
-    let mut printer = Printer { schema, is_sorted: style == Style::Normalized, printed, depth: 0, out: String::new() };
+    let mut printer =
+        Printer { schema, sort_attributes: style == Style::Normalized, printed, depth: 0, out: String::new() };
     printer.node(&schema.root, None);
     printer.out
 }
 
 struct Printer<'a> {
     schema: &'a Schema,
-    is_sorted: bool,
+    sort_attributes: bool,
     /// Which named types have been printed. Later uses print only the name.
     printed: Vec<bool>,
     /// The current nesting depth of named types.
@@ -87,7 +88,7 @@ impl Printer<'_> {
         self.depth -= 1;
     }
 
-    fn body(&mut self, named: &Named) {
+    fn body(&mut self, named: &NamedType) {
         match &named.body {
             Body::Record { fields, .. } => {
                 self.out.push_str(",\"fields\":");
@@ -140,14 +141,14 @@ impl Printer<'_> {
 
     fn write_attributes(&mut self, attributes: &Map<String, Json>) {
         let mut attributes: Vec<(&String, &Json)> = attributes.iter().collect();
-        if self.is_sorted {
+        if self.sort_attributes {
             attributes.sort_by_key(|(name, _)| *name);
         }
         for (name, value) in attributes {
             self.out.push(',');
             self.write_string(name);
             self.out.push(':');
-            json(&mut self.out, value, self.is_sorted);
+            json(&mut self.out, value, self.sort_attributes);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Compares this implementation with Avro's Java library 1.12.2 and Confluent Schema Registry 8.5.
 
 use super::{JsonForm, Schema, Value};
-use crate::difference::RoleLabels;
+use crate::difference::ReaderWriterLabels;
 use serde_json::{Value as Json, json};
 
 fn rows(text: &'static str) -> impl Iterator<Item = (String, Json)> {
@@ -64,8 +64,11 @@ fn values_are_decoded_as_in_the_java_library() {
 fn compatibility_results_match_confluent_registry() {
     let mut mismatches = Vec::new();
     for (name, row) in rows(include_str!("../../testdata/avro-pairs.jsonl")) {
-        let found =
-            super::find_incompatibilities(&schema(&row["reader"]), &schema(&row["writer"]), RoleLabels::BACKWARD);
+        let found = super::find_incompatibilities(
+            &schema(&row["reader"]),
+            &schema(&row["writer"]),
+            ReaderWriterLabels::BACKWARD,
+        );
         if found.is_empty() != row["compatible"].as_bool().expect("`compatible` should be a boolean") {
             mismatches.push(format!("{name}: {found:?}"));
         }

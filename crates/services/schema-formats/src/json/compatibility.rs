@@ -6,7 +6,7 @@ mod object;
 
 use super::Schema;
 use super::shape::{Combination, CombinationPart, Shape, Subschema, Type};
-use crate::difference::{Difference, RoleLabels};
+use crate::difference::{Difference, ReaderWriterLabels};
 use std::collections::BTreeMap;
 
 /// Maximum comparison depth. References allow a small schema to nest very deeply.
@@ -15,7 +15,7 @@ const MAX_DEPTH: usize = 150;
 const MAX_COMPARISONS: usize = 1_000_000;
 const MAX_DIFFERENCES: usize = 50;
 
-pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: RoleLabels) -> Vec<Difference> {
+pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: ReaderWriterLabels) -> Vec<Difference> {
     let comparisons_left = MAX_COMPARISONS;
     let mut check = Check {
         reader,
@@ -33,7 +33,7 @@ pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: Ro
 struct Check<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
-    roles: RoleLabels,
+    roles: ReaderWriterLabels,
     /// Results for the schema pairs compared so far, keyed by address. A pair in progress counts as compatible, so that
     /// recursive schemas terminate.
     result_cache: BTreeMap<(usize, usize), Vec<Difference>>,
@@ -132,8 +132,8 @@ impl<'a> Check<'a> {
             self.compare_shapes(&new, old, path);
             match combination {
                 Combination::AllOf => {}
-                Combination::Any | Combination::OneOf if self.incompatibilities.len() == before => return,
-                Combination::Any | Combination::OneOf => self.incompatibilities.truncate(before),
+                Combination::AnyOf | Combination::OneOf if self.incompatibilities.len() == before => return,
+                Combination::AnyOf | Combination::OneOf => self.incompatibilities.truncate(before),
             }
         }
         if combination != Combination::AllOf {
@@ -176,14 +176,14 @@ impl<'a> Check<'a> {
     ) {
         // A value that matches `oneOf` or `allOf` also matches `anyOf`. No other change of combinator is guaranteed to
         // be safe.
-        if reader != writer && reader != Combination::Any {
+        if reader != writer && reader != Combination::AnyOf {
             return self.add("COMBINED_TYPE_CHANGED", path, "uses a different kind of combination");
         }
         let (reason, description) = match writer {
             Combination::AllOf if reader == Combination::AllOf && new.len() > old.len() => {
                 return self.add("PRODUCT_TYPE_EXTENDED", path, "has more allOf constraints");
             }
-            Combination::Any | Combination::OneOf if new.len() < old.len() => {
+            Combination::AnyOf | Combination::OneOf if new.len() < old.len() => {
                 return self.add("SUM_TYPE_NARROWED", path, "has fewer branches");
             }
             _ => ("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "has a branch that does not match any old one"),
@@ -191,7 +191,7 @@ impl<'a> Check<'a> {
         let required = match (writer, reader) {
             (Combination::AllOf, Combination::AllOf) => new.len(),
             (Combination::AllOf, _) => 1,
-            (Combination::Any | Combination::OneOf, _) => old.len(),
+            (Combination::AnyOf | Combination::OneOf, _) => old.len(),
         };
         if self.max_matching(new, old) < required {
             self.add(reason, path, description);
@@ -214,11 +214,13 @@ impl<'a> Check<'a> {
             }
         }
         let mut partner = vec![None; new.len()];
-        (0..old.len()).filter(|index| try_augment(*index, &fits, &mut partner, &mut vec![false; new.len()])).count()
+        (0..old.len())
+            .filter(|index| find_augmenting_path(*index, &fits, &mut partner, &mut vec![false; new.len()]))
+            .count()
     }
 
     fn add(&mut self, reason: &'static str, path: &str, detail: &str) {
-        let RoleLabels { reader, writer } = self.roles;
+        let ReaderWriterLabels { reader, writer } = self.roles;
         let description = format!("The {reader} schema {detail} at path '{path}' than the {writer} schema");
         let description = match detail.contains("more") || detail.contains("narrower") || detail.contains("fewer") {
             true => description,
@@ -232,10 +234,10 @@ impl<'a> Check<'a> {
     }
 }
 
-fn try_augment(old: usize, fits: &[Vec<usize>], partner: &mut [Option<usize>], tried: &mut [bool]) -> bool {
+fn find_augmenting_path(old: usize, fits: &[Vec<usize>], partner: &mut [Option<usize>], tried: &mut [bool]) -> bool {
     for &new in &fits[old] {
         if !std::mem::replace(&mut tried[new], true)
-            && partner[new].is_none_or(|other| try_augment(other, fits, partner, tried))
+            && partner[new].is_none_or(|other| find_augmenting_path(other, fits, partner, tried))
         {
             partner[new] = Some(old);
             return true;

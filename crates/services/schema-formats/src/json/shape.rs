@@ -27,7 +27,7 @@ pub(super) enum Type {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Combination {
     AllOf,
-    Any,
+    AnyOf,
     OneOf,
 }
 
@@ -85,7 +85,7 @@ const TYPE_IMPLYING_KEYWORDS: [(Type, &[&str]); 4] = [
 ];
 
 const COMBINATIONS: [(&str, Combination); 3] =
-    [("allOf", Combination::AllOf), ("anyOf", Combination::Any), ("oneOf", Combination::OneOf)];
+    [("allOf", Combination::AllOf), ("anyOf", Combination::AnyOf), ("oneOf", Combination::OneOf)];
 
 /// Maximum length of a `$ref` chain.
 const MAX_REF_CHAIN: usize = 100;
@@ -204,7 +204,7 @@ fn types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>) -> Option<
     };
     match kinds.as_slice() {
         [kind] => Some(Shape::Typed(*kind, subschema, object)),
-        _ => Some(combine_types(Combination::Any, &kinds, subschema, object)),
+        _ => Some(combine_types(Combination::AnyOf, &kinds, subschema, object)),
     }
 }
 

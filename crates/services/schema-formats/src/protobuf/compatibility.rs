@@ -1,14 +1,14 @@
 //! Checks whether a reader schema can read everything that a writer schema allows. Fields are matched by number.
 
 use super::Schema;
-use crate::difference::{Difference, RoleLabels};
+use crate::difference::{Difference, ReaderWriterLabels};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax};
 use std::collections::BTreeSet;
 
-pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: RoleLabels) -> Vec<Difference> {
-    let mut check = Check { roles, seen: BTreeSet::new(), pending: Vec::new(), reported: Vec::new() };
+pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: ReaderWriterLabels) -> Vec<Difference> {
+    let mut check = Check { roles, seen: BTreeSet::new(), pending: Vec::new(), found_differences: Vec::new() };
     if reader.root_file.package_name() != writer.root_file.package_name() {
-        let RoleLabels { reader, writer } = roles;
+        let ReaderWriterLabels { reader, writer } = roles;
         let description =
             format!("The package at '#/' in the {reader} schema does not match the package in the {writer} schema");
         check.add("PACKAGE_CHANGED", "#/", description);
@@ -18,15 +18,15 @@ pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: Ro
     while let Some((reader, writer, path)) = check.pending.pop() {
         check.message(&reader, &writer, &path);
     }
-    check.reported
+    check.found_differences
 }
 
 struct Check {
-    roles: RoleLabels,
+    roles: ReaderWriterLabels,
     /// The writer's messages that have been compared or are queued.
     seen: BTreeSet<String>,
     pending: Vec<(MessageDescriptor, MessageDescriptor, String)>,
-    reported: Vec<Difference>,
+    found_differences: Vec<Difference>,
 }
 
 /// Wire encodings. A scalar may change to another type with the same encoding.
@@ -49,7 +49,7 @@ impl Check {
             match readers.iter().find(|reader| reader.name() == writer.name()) {
                 Some(reader) => self.enqueue(reader.clone(), writer, path),
                 None => {
-                    let RoleLabels { reader, writer } = self.roles;
+                    let ReaderWriterLabels { reader, writer } = self.roles;
                     let description = format!(
                         "The {reader} schema is missing a MESSAGE type at path '{path}' in the {writer} schema"
                     );
@@ -159,7 +159,7 @@ impl Check {
             (Kind::Message(_), _) | (_, Kind::Message(_)) => self.report_kind_changed(path),
             (new, old) if encoding(&new) == encoding(&old) => {}
             _ => {
-                let RoleLabels { reader, writer } = self.roles;
+                let ReaderWriterLabels { reader, writer } = self.roles;
                 let description = format!(
                     "The kind of a SCALAR field at path '{path}' in the {reader} schema does not match its kind in the {writer} schema"
                 );
@@ -173,7 +173,7 @@ impl Check {
     }
 
     fn report(&mut self, reason: &'static str, path: &str, description: &str) {
-        let RoleLabels { reader, writer } = self.roles;
+        let ReaderWriterLabels { reader, writer } = self.roles;
         self.add(
             reason,
             path,
@@ -182,7 +182,7 @@ impl Check {
     }
 
     fn add(&mut self, reason: &'static str, path: &str, description: String) {
-        self.reported.push(Difference { reason, path: path.to_owned(), description, detail: None });
+        self.found_differences.push(Difference { reason, path: path.to_owned(), description, detail: None });
     }
 }
 

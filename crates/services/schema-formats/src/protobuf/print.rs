@@ -138,14 +138,19 @@ impl Printer<'_> {
             format_options(field.options.as_ref(), "google.protobuf.FieldOptions", |o| &o.uninterpreted_option);
         if let Some(default) = &field.default_value {
             let is_text = matches!(field.r#type(), Type::String | Type::Bytes) && field.type_name.is_none();
-            options.push(format!("default = {}", if is_text { quoted(default) } else { default.clone() }));
+            options.push(format!("default = {}", if is_text { quote(default) } else { default.clone() }));
         }
         // A compiler-generated descriptor has a JSON name for every field, so omit the default ones.
         if let Some(json_name) = field.json_name.as_ref().filter(|name| **name != json_name(field.name())) {
-            options.push(format!("json_name = {}", quoted(json_name)));
+            options.push(format!("json_name = {}", quote(json_name)));
         }
         let comments = self.format_comments(path);
-        format!("{comments}{label}{kind} {} = {}{};\n", field.name(), field.number(), bracketed_options(&options))
+        format!(
+            "{comments}{label}{kind} {} = {}{};\n",
+            field.name(),
+            field.number(),
+            format_bracketed_options(&options)
+        )
     }
 
     fn label(&self, field: &FieldDescriptorProto) -> &'static str {
@@ -173,7 +178,7 @@ impl Printer<'_> {
                 "{comments}{} = {}{};\n",
                 value.name(),
                 value.number(),
-                bracketed_options(&options)
+                format_bracketed_options(&options)
             ));
         }
         format!("{}{}", self.format_comments(path), block(&format!("enum {}", one.name()), &[body]))
@@ -198,7 +203,7 @@ impl Printer<'_> {
             let comments = self.format_comments(&[path, &[tag::METHOD_TAG, index as i32]].concat());
             let options =
                 option_lines(method.options.as_ref(), "google.protobuf.MethodOptions", |o| &o.uninterpreted_option);
-            let body = if options.is_empty() { String::new() } else { format!(" {{\n{}}}", indented(&options)) };
+            let body = if options.is_empty() { String::new() } else { format!(" {{\n{}}}", indent(&options)) };
             methods.push_str(&format!(
                 "{comments}rpc {} ({}{}) returns ({}{}){body};\n",
                 method.name(),
@@ -265,12 +270,12 @@ fn format_range(start: i32, end: i32) -> String {
 }
 
 fn format_reserved(ranges: Vec<String>, names: &[String]) -> String {
-    let names: Vec<String> = names.iter().map(|name| quoted(name)).collect();
+    let names: Vec<String> = names.iter().map(|name| quote(name)).collect();
     let lines = [ranges, names].into_iter().filter(|items| !items.is_empty());
     lines.map(|items| format!("reserved {};\n", items.join(", "))).collect()
 }
 
-fn quoted(text: &str) -> String {
+fn quote(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
         match c {
@@ -286,11 +291,11 @@ fn quoted(text: &str) -> String {
     out
 }
 
-fn bracketed_options(options: &[String]) -> String {
+fn format_bracketed_options(options: &[String]) -> String {
     match options {
         [] => String::new(),
         [one] => format!(" [{one}]"),
-        many => format!(" [\n{}]", indented(&format!("{}\n", many.join(",\n")))),
+        many => format!(" [\n{}]", indent(&format!("{}\n", many.join(",\n")))),
     }
 }
 
@@ -316,7 +321,7 @@ fn format_options<M: Message>(
         known.iter().flat_map(DynamicMessage::fields).filter(|(field, _)| field.name() != "uninterpreted_option");
     let format_field = |(field, value): (prost_reflect::FieldDescriptor, &Value)| {
         let value = match (value, field.kind()) {
-            (Value::String(text), _) => quoted(text),
+            (Value::String(text), _) => quote(text),
             (Value::EnumNumber(number), prost_reflect::Kind::Enum(kind)) => {
                 kind.get_value(*number).map_or(number.to_string(), |value| value.name().to_owned())
             }
@@ -335,12 +340,12 @@ fn format_source_option(option: &UninterpretedOption) -> String {
     let name: Vec<String> = option.name.iter().map(part).collect();
     let value = match option {
         UninterpretedOption { identifier_value: Some(value), .. } => value.clone(),
-        UninterpretedOption { string_value: Some(value), .. } => quoted(&String::from_utf8_lossy(value)),
+        UninterpretedOption { string_value: Some(value), .. } => quote(&String::from_utf8_lossy(value)),
         UninterpretedOption { positive_int_value: Some(value), .. } => value.to_string(),
         UninterpretedOption { negative_int_value: Some(value), .. } => value.to_string(),
         UninterpretedOption { double_value: Some(value), .. } => value.to_string(),
         UninterpretedOption { aggregate_value, .. } => {
-            format!("{{\n{}}}", indented(&format!("{}\n", aggregate_value.as_deref().unwrap_or_default())))
+            format!("{{\n{}}}", indent(&format!("{}\n", aggregate_value.as_deref().unwrap_or_default())))
         }
     };
     format!("{} = {value}", name.join("."))
@@ -353,7 +358,7 @@ fn join_sections(parts: &[String]) -> String {
 }
 
 fn block(head: &str, parts: &[String]) -> String {
-    let parts: Vec<String> = parts.iter().map(|part| indented(part)).collect();
+    let parts: Vec<String> = parts.iter().map(|part| indent(part)).collect();
     match join_sections(&parts) {
         body if body.is_empty() => format!("{head} {{}}\n"),
         body => format!("{head} {{\n{body}}}\n"),
@@ -361,6 +366,6 @@ fn block(head: &str, parts: &[String]) -> String {
 }
 
 /// Indents every line, including blank lines in nested messages, as Confluent Schema Registry does.
-fn indented(text: &str) -> String {
+fn indent(text: &str) -> String {
     text.lines().map(|line| format!("  {line}\n")).collect()
 }

@@ -86,8 +86,8 @@ impl AssociationKey {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Association {
     value: Map<String, Json>,
-    created: Timestamp,
-    updated: Timestamp,
+    created_at: Timestamp,
+    updated_at: Timestamp,
 }
 
 impl Association {
@@ -115,8 +115,8 @@ impl Association {
         if self.value.get("frozen") == Some(&Json::Bool(true)) {
             view.insert("frozen".to_owned(), Json::Bool(true));
         }
-        view.insert("createTs".to_owned(), json!(self.created.0));
-        view.insert("updateTs".to_owned(), json!(self.updated.0));
+        view.insert("createTs".to_owned(), json!(self.created_at.0));
+        view.insert("updateTs".to_owned(), json!(self.updated_at.0));
         Json::Object(view)
     }
 }
@@ -124,8 +124,8 @@ impl Association {
 impl State {
     pub(super) fn put_association(&mut self, key: AssociationKey, value: &Json, written: Timestamp) {
         let Some(value) = value.as_object().cloned() else { return };
-        let created = self.associations.get(&key).map_or(written, |known| known.created);
-        self.associations.insert(key, Arc::new(Association { value, created, updated: written }));
+        let created_at = self.associations.get(&key).map_or(written, |known| known.created_at);
+        self.associations.insert(key, Arc::new(Association { value, created_at, updated_at: written }));
     }
 
     /// Returns the subject for a topic's `key` or `value` schemas.

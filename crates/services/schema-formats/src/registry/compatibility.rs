@@ -3,7 +3,7 @@
 use super::metadata::Metadata;
 use super::state::{State, Version};
 use super::{Reference, RegistryError};
-use crate::difference::{Difference, RoleLabels};
+use crate::difference::{Difference, ReaderWriterLabels};
 use crate::schema::{Schema, SchemaType};
 use std::sync::Arc;
 
@@ -66,12 +66,12 @@ impl Level {
         matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
     }
 
-    fn check_directions(self) -> &'static [RoleLabels] {
+    fn directions_to_check(self) -> &'static [ReaderWriterLabels] {
         match self {
             Level::None => &[],
-            Level::Backward | Level::BackwardTransitive => &[RoleLabels::BACKWARD],
-            Level::Forward | Level::ForwardTransitive => &[RoleLabels::FORWARD],
-            Level::Full | Level::FullTransitive => &[RoleLabels::BACKWARD, RoleLabels::FORWARD],
+            Level::Backward | Level::BackwardTransitive => &[ReaderWriterLabels::BACKWARD],
+            Level::Forward | Level::ForwardTransitive => &[ReaderWriterLabels::FORWARD],
+            Level::Full | Level::FullTransitive => &[ReaderWriterLabels::BACKWARD, ReaderWriterLabels::FORWARD],
         }
     }
 }
@@ -111,11 +111,11 @@ impl State {
         let is_comparable = |version: &&Arc<Version>| group_of(version.metadata.as_ref()) == group_of(metadata);
         let earlier = self.live_versions(subject).rev().filter(is_comparable);
         let count = if level.is_transitive() { usize::MAX } else { 1 };
-        self.compare(schema, earlier.take(count), level)
+        self.find_conflict_in(schema, earlier.take(count), level)
     }
 
     /// Checks a schema against `versions` and returns the first conflict.
-    pub(super) fn compare<'a>(
+    pub(super) fn find_conflict_in<'a>(
         &self,
         schema: &Schema,
         versions: impl Iterator<Item = &'a Arc<Version>>,
@@ -124,9 +124,10 @@ impl State {
         for version in versions.filter(|_| level != Level::None) {
             let old = self.schema(version)?;
             let mut differences = Some(Vec::new());
-            for roles in level.check_directions() {
-                let (reader, writer) = if *roles == RoleLabels::BACKWARD { (schema, &old) } else { (&old, schema) };
-                match (reader.incompatibilities(writer, *roles), &mut differences) {
+            for roles in level.directions_to_check() {
+                let (reader, writer) =
+                    if *roles == ReaderWriterLabels::BACKWARD { (schema, &old) } else { (&old, schema) };
+                match (reader.find_incompatibilities(writer, *roles), &mut differences) {
                     (Some(found), Some(all)) => all.extend(found),
                     _ => differences = None,
                 }

@@ -90,7 +90,7 @@ impl State {
             }
         }
         let schema = self.parse(kind, &new.text, &references)?;
-        let text = if normalize || self.should_normalize(name) { schema.normalized() } else { schema.text() };
+        let text = if normalize || self.should_normalize(name) { schema.normalized_text() } else { schema.text() };
         let metadata = self.merged_metadata(name, new.metadata.as_ref());
         Ok(CanonicalSchema { kind, schema, text, references, metadata })
     }
@@ -108,7 +108,7 @@ impl State {
 
     /// Returns the newest equivalent version with different text: one written by another registry, or a normalized one.
     fn find_equivalent(&self, name: &str, target: &CanonicalSchema, deleted_too: bool) -> Option<&Arc<Version>> {
-        let normalized = target.schema.normalized();
+        let normalized = target.schema.normalized_text();
         let is_equivalent = |version: &&Arc<Version>| {
             (deleted_too || !version.is_deleted)
                 && version.kind == target.kind
@@ -221,7 +221,7 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if the schema is invalid or the subject does not have it.
-    pub fn look_up(
+    pub fn lookup_schema(
         &self,
         name: &str,
         new: &NewSchema,
@@ -265,7 +265,7 @@ impl State {
                 Some(found.ok_or_else(|| RegistryError::version_not_found(number))?)
             }
         };
-        self.compare(&schema.schema, version.into_iter(), self.level(Some(&name)))
+        self.find_conflict_in(&schema.schema, version.into_iter(), self.level(Some(&name)))
     }
 }
 

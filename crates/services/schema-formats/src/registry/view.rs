@@ -49,8 +49,8 @@ impl ListFilter {
             Some(name) => subject::split(subject).1.starts_with(name),
             None if prefix.starts_with(":.") => {
                 let (context, name) = subject::split(prefix);
-                let (in_context, rest) = subject::split(subject);
-                context == in_context && rest.starts_with(name)
+                let (prefix_context, rest) = subject::split(subject);
+                context == prefix_context && rest.starts_with(name)
             }
             None => subject.starts_with(prefix),
         }
@@ -227,7 +227,7 @@ impl State {
         }
         Ok(match (self.schema(version)?, format) {
             (Schema::Avro(schema), Format::Resolved) => Cow::Owned(schema.to_resolved_text()),
-            (Schema::Protobuf(schema), Format::Serialized) => Cow::Owned(schema.to_serialized()),
+            (Schema::Protobuf(schema), Format::Serialized) => Cow::Owned(schema.to_base64_descriptor()),
             _ => Cow::Borrowed(&version.text),
         })
     }

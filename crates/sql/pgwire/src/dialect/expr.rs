@@ -4,7 +4,7 @@ use super::functions::compile_scalar_call;
 use super::names::resolve_type;
 use super::scalar::{arithmetic_result_type, eval_arithmetic, is_test, matches_like, test};
 use super::select::{Compiler, Scope, normalize_ident};
-use super::{CompiledExpr, Env, Result, reject, unsupported};
+use super::{CompiledExpr, Env, Result, query_error, unsupported};
 use crate::datum::Datum;
 use crate::types::PgType;
 use sqlparser::ast::{
@@ -39,7 +39,7 @@ impl CompiledExpr {
         {
             return CompiledExpr::constant(to, value);
         }
-        let inner = self.run;
+        let inner = self.eval_fn;
         let run = move |env: &Env<'_>| {
             let value = inner(env)?;
             let cast = match (&value, to.is_oid_alias()) {
@@ -56,11 +56,12 @@ impl CompiledExpr {
             match cast {
                 Some(cast) => Ok(cast),
                 None if to == PgType::REGCLASS => {
-                    reject("42P01", format!("relation \"{}\" does not exist", value.to_text()))
+                    query_error("42P01", format!("relation \"{}\" does not exist", value.to_text()))
                 }
-                None => {
-                    reject("22P02", format!("invalid input syntax for type {}: \"{}\"", to.name(), value.to_text()))
-                }
+                None => query_error(
+                    "22P02",
+                    format!("invalid input syntax for type {}: \"{}\"", to.name(), value.to_text()),
+                ),
             }
         };
         CompiledExpr { is_set, ..CompiledExpr::new(to, run) }
@@ -90,10 +91,10 @@ fn coerce_operands(a: CompiledExpr, b: CompiledExpr) -> (CompiledExpr, CompiledE
 
 impl Compiler<'_> {
     pub(crate) fn expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
-        self.nested(1, |this| this.common_expr(expr, scope))
+        self.compile_nested(1, |this| this.compile_common_expr(expr, scope))
     }
 
-    fn common_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_common_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Identifier(ident) => self.column(None, &normalize_ident(ident), scope),
             Expr::CompoundIdentifier(path) => match &path[..] {
@@ -103,7 +104,7 @@ impl Compiler<'_> {
             Expr::Value(value) => match &value.value {
                 Value::Placeholder(name) => self.compile_parameter(name),
                 value => {
-                    let code = literal(value)?;
+                    let code = compile_literal(value)?;
                     self.add_compiled_size(code.constant.as_ref().map_or(0, Datum::byte_len) / 64)?;
                     Ok(code)
                 }
@@ -111,25 +112,25 @@ impl Compiler<'_> {
             Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => self.expr(inner, scope),
             Expr::TypedString(typed) => {
                 let Some(to) = resolve_type(&typed.data_type) else { return unknown_type(&typed.data_type) };
-                Ok(literal(&typed.value.value)?.cast(to))
+                Ok(compile_literal(&typed.value.value)?.cast(to))
             }
             Expr::Cast { expr, data_type, .. } => {
                 let Some(to) = resolve_type(data_type) else { return unknown_type(data_type) };
                 Ok(self.expr(expr, scope)?.cast(to))
             }
-            Expr::UnaryOp { op, expr } => self.unary(op, expr, scope),
-            Expr::BinaryOp { left, op, right } => self.binary(left, op, right, scope),
+            Expr::UnaryOp { op, expr } => self.compile_unary(op, expr, scope),
+            Expr::BinaryOp { left, op, right } => self.compile_binary(left, op, right, scope),
             Expr::IsNull(a) => self.is(a, scope, |value| value.is_null()),
             Expr::IsNotNull(a) => self.is(a, scope, |value| !value.is_null()),
             Expr::IsTrue(a) => self.is(a, scope, |value| *value == Datum::Bool(true)),
             Expr::IsNotTrue(a) => self.is(a, scope, |value| *value != Datum::Bool(true)),
             Expr::IsFalse(a) => self.is(a, scope, |value| *value == Datum::Bool(false)),
             Expr::IsNotFalse(a) => self.is(a, scope, |value| *value != Datum::Bool(false)),
-            Expr::IsDistinctFrom(a, b) => self.distinct_from(a, b, scope, true),
-            Expr::IsNotDistinctFrom(a, b) => self.distinct_from(a, b, scope, false),
+            Expr::IsDistinctFrom(a, b) => self.compile_distinct_from(a, b, scope, true),
+            Expr::IsNotDistinctFrom(a, b) => self.compile_distinct_from(a, b, scope, false),
             Expr::Between { expr, negated, low, high } => {
-                let low = self.compare(expr, ">=", low, scope)?;
-                let high = self.compare(expr, "<=", high, scope)?;
+                let low = self.compile_comparison(expr, ">=", low, scope)?;
+                let high = self.compile_comparison(expr, "<=", high, scope)?;
                 let negated = *negated;
                 Ok(CompiledExpr::new(PgType::BOOL, move |env| {
                     Ok(match (low.value(env)?, high.value(env)?) {
@@ -151,26 +152,26 @@ impl Compiler<'_> {
             Expr::Case { operand, conditions, else_result, .. } => {
                 self.compile_case(operand.as_deref(), conditions, else_result.as_deref(), scope)
             }
-            _ => self.other_expr(expr, scope),
+            _ => self.compile_other_expr(expr, scope),
         }
     }
 
-    fn other_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_other_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Function(function) => self.compile_call(function, scope),
             Expr::Exists { subquery, negated } => {
                 let (node, negated) = (self.query(subquery, Some(scope))?, *negated);
                 Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-                    Ok(Datum::Bool((node.run)(&env.subquery_env())?.is_empty() == negated))
+                    Ok(Datum::Bool((node.rows_fn)(&env.subquery_env())?.is_empty() == negated))
                 }))
             }
             Expr::Subquery(query) => {
                 let node = self.query(query, Some(scope))?;
                 let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
-                Ok(CompiledExpr::new(ty, move |env| match &(node.run)(&env.subquery_env())?[..] {
+                Ok(CompiledExpr::new(ty, move |env| match &(node.rows_fn)(&env.subquery_env())?[..] {
                     [] => Ok(Datum::Null),
                     [row] => Ok(row[0].clone()),
-                    _ => reject("21000", "more than one row returned by a subquery used as an expression"),
+                    _ => query_error("21000", "more than one row returned by a subquery used as an expression"),
                 }))
             }
             Expr::Tuple(items) => {
@@ -197,14 +198,16 @@ impl Compiler<'_> {
                     }
                     (root, rest) => (self.expr(root, scope)?, rest),
                 };
-                self.nested(rest.len(), |this| rest.iter().try_fold(root, |value, one| this.access(value, one, scope)))
+                self.compile_nested(rest.len(), |this| {
+                    rest.iter().try_fold(root, |value, one| this.access(value, one, scope))
+                })
             }
-            other => self.keyword_function(other, scope),
+            other => self.compile_keyword_function(other, scope),
         }
     }
 
     /// Compiles functions that have keyword syntax, such as `EXTRACT` and `SUBSTRING`.
-    fn keyword_function(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_keyword_function(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Extract { field, expr, .. } => {
                 let call = format!("extract_{}", field.to_string().to_lowercase());
@@ -249,7 +252,7 @@ impl Compiler<'_> {
     fn compile_parameter(&self, name: &str) -> Result<CompiledExpr> {
         let number = name.trim_start_matches('$').parse::<usize>().ok().and_then(|number| number.checked_sub(1));
         let Some(ty) = number.and_then(|at| self.parameters.get(at)) else {
-            return reject("42P02", format!("there is no parameter {name}"));
+            return query_error("42P02", format!("there is no parameter {name}"));
         };
         Ok(CompiledExpr { parameter: Some(Rc::clone(ty)), ..CompiledExpr::constant(ty.get(), Datum::Null) })
     }
@@ -279,10 +282,10 @@ impl Compiler<'_> {
             return compile_scalar_call(name, Vec::new());
         }
         let name = table.map_or_else(|| name.to_owned(), |table| format!("{table}.{name}"));
-        reject("42703", format!("column \"{name}\" does not exist"))
+        query_error("42703", format!("column \"{name}\" does not exist"))
     }
 
-    fn unary(&mut self, op: &UnaryOperator, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_unary(&mut self, op: &UnaryOperator, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let value = self.expr(expr, scope)?;
         match op {
             UnaryOperator::Not => Ok(CompiledExpr::new(PgType::BOOL, move |env| {
@@ -304,7 +307,13 @@ impl Compiler<'_> {
         }
     }
 
-    fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_binary(
+        &mut self,
+        left: &Expr,
+        op: &BinaryOperator,
+        right: &Expr,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
         if let BinaryOperator::And | BinaryOperator::Or = op {
             let (a, b) = (self.expr(left, scope)?, self.expr(right, scope)?);
             let decisive = Datum::Bool(matches!(op, BinaryOperator::Or));
@@ -319,7 +328,7 @@ impl Compiler<'_> {
         }
         let operator = operator_symbol(op);
         if is_test(&operator) {
-            return self.compare(left, &operator, right, scope);
+            return self.compile_comparison(left, &operator, right, scope);
         }
         let (a, b) = (self.expr(left, scope)?, self.expr(right, scope)?);
         if operator == "||" {
@@ -344,7 +353,13 @@ impl Compiler<'_> {
         Ok(CompiledExpr::new(ty, move |env| eval_arithmetic(&operator, &a.value(env)?, &b.value(env)?, ty)))
     }
 
-    fn compare(&mut self, left: &Expr, operator: &str, right: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_comparison(
+        &mut self,
+        left: &Expr,
+        operator: &str,
+        right: &Expr,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
         let (a, b) = coerce_operands(self.expr(left, scope)?, self.expr(right, scope)?);
         let operator = operator.to_owned();
         Ok(CompiledExpr::new(PgType::BOOL, move |env| test(&operator, &a.value(env)?, &b.value(env)?)))
@@ -355,7 +370,13 @@ impl Compiler<'_> {
         Ok(CompiledExpr::new(PgType::BOOL, move |env| Ok(Datum::Bool(predicate(&value.value(env)?)))))
     }
 
-    fn distinct_from(&mut self, a: &Expr, b: &Expr, scope: &Scope<'_>, target: bool) -> Result<CompiledExpr> {
+    fn compile_distinct_from(
+        &mut self,
+        a: &Expr,
+        b: &Expr,
+        scope: &Scope<'_>,
+        is_distinct: bool,
+    ) -> Result<CompiledExpr> {
         let (a, b) = coerce_operands(self.expr(a, scope)?, self.expr(b, scope)?);
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
             let (a, b) = (a.value(env)?, b.value(env)?);
@@ -364,7 +385,7 @@ impl Compiler<'_> {
             } else {
                 test("<>", &a, &b)? == Datum::Bool(true)
             };
-            Ok(Datum::Bool(differs == target))
+            Ok(Datum::Bool(differs == is_distinct))
         }))
     }
 
@@ -398,7 +419,7 @@ impl Compiler<'_> {
             InTarget::List(list) => {
                 let tests = list
                     .iter()
-                    .map(|item| self.compare(expr, "=", item, scope))
+                    .map(|item| self.compile_comparison(expr, "=", item, scope))
                     .collect::<Result<Vec<CompiledExpr>>>()?;
                 CompiledExpr::new(PgType::BOOL, move |env| {
                     let mut result = Datum::Bool(false);
@@ -444,7 +465,7 @@ impl Compiler<'_> {
             let node = self.query(query, Some(scope))?;
             let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
             CompiledExpr::new(ty.array(), move |env| {
-                let rows = (node.run)(&env.subquery_env())?;
+                let rows = (node.rows_fn)(&env.subquery_env())?;
                 Ok(Datum::Array(rows.iter().map(|row| row[0].clone()).collect()))
             })
         } else {
@@ -481,7 +502,7 @@ impl Compiler<'_> {
         let mut whens = Vec::new();
         for CaseWhen { condition, result } in conditions {
             let condition = match operand {
-                Some(operand) => self.compare(operand, "=", condition, scope)?,
+                Some(operand) => self.compile_comparison(operand, "=", condition, scope)?,
                 None => self.expr(condition, scope)?,
             };
             whens.push((condition, self.expr(result, scope)?));
@@ -554,15 +575,15 @@ impl Compiler<'_> {
             // ARRAY(SELECT ..)
             return self.expr(&Expr::Subquery(query.clone()), scope).map(|code| Some(vec![code]));
         };
-        self.argument_list(&list.args, scope)
+        self.compile_arguments(&list.args, scope)
     }
 }
 
 fn unknown_type<T>(ty: &DataType) -> Result<T> {
-    reject("42704", format!("type \"{}\" does not exist", ty.to_string().to_lowercase()))
+    query_error("42704", format!("type \"{}\" does not exist", ty.to_string().to_lowercase()))
 }
 
-fn literal(value: &Value) -> Result<CompiledExpr> {
+fn compile_literal(value: &Value) -> Result<CompiledExpr> {
     Ok(match value {
         Value::Number(text, _) => match text.parse::<i64>() {
             Ok(number) if i32::try_from(number).is_ok() => CompiledExpr::constant(PgType::INT4, Datum::Int(number)),
@@ -570,7 +591,7 @@ fn literal(value: &Value) -> Result<CompiledExpr> {
             Err(_) => match Datum::parse_numeric(text).or_else(|| text.parse().ok().map(Datum::Float)) {
                 Some(number @ Datum::Float(_)) => CompiledExpr::constant(PgType::FLOAT8, number),
                 Some(number) => CompiledExpr::constant(PgType::NUMERIC, number),
-                None => return reject("22003", format!("number {text} is out of range")),
+                None => return query_error("22003", format!("number {text} is out of range")),
             },
         },
         Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) | Value::NationalStringLiteral(text) => {
@@ -579,7 +600,7 @@ fn literal(value: &Value) -> Result<CompiledExpr> {
         Value::DollarQuotedString(text) => CompiledExpr::constant(PgType::UNKNOWN, Datum::text(text.value.as_str())),
         Value::Boolean(value) => CompiledExpr::constant(PgType::BOOL, Datum::Bool(*value)),
         Value::Null => CompiledExpr::constant(PgType::UNKNOWN, Datum::Null),
-        Value::Placeholder(name) => return reject("42P02", format!("there is no parameter {name}")),
+        Value::Placeholder(name) => return query_error("42P02", format!("there is no parameter {name}")),
         other => return unsupported(format!("unsupported literal: {other}")),
     })
 }

@@ -4,7 +4,7 @@
 use super::limits::{check_size, check_total};
 use super::names::unqualified_name;
 use super::select::{Compiler, Scope};
-use super::{CompiledExpr, Env, ExecutionData, Result, reject, unsupported};
+use super::{CompiledExpr, Env, ExecutionData, Result, query_error, unsupported};
 use crate::catalog::{SETTINGS, USER};
 use crate::datum::{Datum, MAX_SCALE, cmp_nulls_last};
 use crate::types::PgType;
@@ -343,7 +343,7 @@ const SET_FUNCTIONS: &[FunctionDef] = &[
 ];
 
 impl Compiler<'_> {
-    pub(super) fn argument_list(
+    pub(super) fn compile_arguments(
         &mut self,
         arguments: &[FunctionArg],
         scope: &Scope<'_>,
@@ -359,13 +359,13 @@ impl Compiler<'_> {
         Ok(Some(codes))
     }
 
-    pub(super) fn call_by_name(
+    pub(super) fn compile_named_call(
         &mut self,
         name: &ObjectName,
         arguments: &[FunctionArg],
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let arguments = self.argument_list(arguments, scope)?.unwrap_or_default();
+        let arguments = self.compile_arguments(arguments, scope)?.unwrap_or_default();
         compile_scalar_call(&unqualified_name(name), arguments)
     }
 
@@ -381,7 +381,7 @@ impl Compiler<'_> {
             self.windows.push((parts, by));
             return Ok(CompiledExpr::new(PgType::INT8, move |env| match env.window_values.get(number) {
                 Some(number) => Ok(Datum::Int(*number)),
-                None => reject("42P20", "window functions are not allowed here"),
+                None => query_error("42P20", "window functions are not allowed here"),
             }));
         }
         if name == "array"
@@ -390,14 +390,14 @@ impl Compiler<'_> {
             let node = self.query(query, Some(scope))?;
             let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
             return Ok(CompiledExpr::new(ty.array(), move |env| {
-                Ok(Datum::Array((node.run)(&env.subquery_env())?.iter().map(|row| row[0].clone()).collect()))
+                Ok(Datum::Array((node.rows_fn)(&env.subquery_env())?.iter().map(|row| row[0].clone()).collect()))
             }));
         }
         if AGGREGATES.contains(&name.as_str()) {
             if !scope.is_grouped {
-                return reject(GROUPING_ERROR, format!("aggregate functions are not allowed here: {name}"));
+                return query_error(GROUPING_ERROR, format!("aggregate functions are not allowed here: {name}"));
             }
-            return self.aggregate(&name, function, scope);
+            return self.compile_aggregate(&name, function, scope);
         }
         let arguments = self.arguments(&function.args, scope)?;
         compile_scalar_call(&name, arguments.unwrap_or_default())
@@ -408,7 +408,7 @@ impl Compiler<'_> {
         by.iter().map(|one| Ok((self.expr(&one.expr, scope)?, descends(one)))).collect()
     }
 
-    fn aggregate(&mut self, name: &str, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_aggregate(&mut self, name: &str, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
         // The arguments are evaluated for each row of the group.
         let rows = Scope::new(scope.columns, scope.outer);
         let arguments = self.arguments(&function.args, &rows)?;
@@ -477,21 +477,21 @@ impl Compiler<'_> {
 /// Compiles a call to a non-aggregate function.
 pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
     if arguments.len() < required_arguments(name) {
-        return reject("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
+        return query_error("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
     }
     match name {
         "coalesce" | "greatest" | "least" | "nullif" | "ifnull" => return compile_conditional(name, arguments),
         "unnest" => {
             let Some(array) = arguments.into_iter().next() else {
-                return reject("42883", "unnest requires an array argument");
+                return query_error("42883", "unnest requires an array argument");
             };
             let array = if array.ty == PgType::UNKNOWN { array.cast(PgType::TEXT.array()) } else { array };
-            let (ty, run) = (array.ty.item().unwrap_or(PgType::TEXT), array.run);
+            let (ty, run) = (array.ty.item().unwrap_or(PgType::TEXT), array.eval_fn);
             return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(ty, move |env| run(env)) });
         }
         "generate_subscripts" => {
             let Some(array) = arguments.into_iter().next() else {
-                return reject("42883", "generate_subscripts requires an array argument");
+                return query_error("42883", "generate_subscripts requires an array argument");
             };
             // Vectors are indexed from 0.
             let first = i64::from(!matches!(array.ty, PgType::INT2VECTOR | PgType::OIDVECTOR));
@@ -532,7 +532,7 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
     }
     let set = SET_FUNCTIONS.iter().find(|(known, ..)| *known == name);
     let Some((_, ty, run)) = set.or_else(|| SCALAR_FUNCTIONS.iter().find(|(known, ..)| *known == name)) else {
-        return reject("42883", format!("function {name} does not exist"));
+        return query_error("42883", format!("function {name} does not exist"));
     };
     let (is_set, run, ty) = (set.is_some(), *run, *ty);
     // Some functions return the type of their first argument.

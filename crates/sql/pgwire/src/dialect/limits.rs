@@ -1,7 +1,7 @@
 //! Limits on what one query can use: stack depth, compiled size, and memory and time at run time.
 
 use super::select::Compiler;
-use super::{Result, reject};
+use super::{Result, query_error};
 use crate::datum::Datum;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
@@ -23,8 +23,8 @@ const MAX_VALUE_DEPTH: usize = 6;
 /// The work that a query may do: one unit for each evaluated expression and for each byte that it allocates.
 const MAX_WORK_UNITS: usize = 2 << 30;
 
-fn too_deep<T>() -> Result<T> {
-    reject("54001", "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions")
+fn too_deep_error<T>() -> Result<T> {
+    query_error("54001", "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions")
 }
 
 /// Rejects a query whose syntax tree would be too large or too deep. The parser limits only its own recursion, and it
@@ -32,9 +32,9 @@ fn too_deep<T>() -> Result<T> {
 pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
     let significant = || tokens.iter().map(|token| &token.token).filter(|one| !matches!(one, Token::Whitespace(_)));
     if significant().count() > TOKENS_MAX {
-        return reject("54000", format!("the query has more than {TOKENS_MAX} tokens"));
+        return query_error("54000", format!("the query has more than {TOKENS_MAX} tokens"));
     }
-    if syntax_depth(significant()) > MAX_SYNTAX_DEPTH { too_deep() } else { Ok(()) }
+    if syntax_depth(significant()) > MAX_SYNTAX_DEPTH { too_deep_error() } else { Ok(()) }
 }
 
 /// The tokens between one pair of brackets.
@@ -96,10 +96,14 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
 
 impl Compiler<'_> {
     /// Compiles a part that adds `levels` to the depth of the call stack.
-    pub(super) fn nested<T>(&mut self, levels: usize, compile: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    pub(super) fn compile_nested<T>(
+        &mut self,
+        levels: usize,
+        compile: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
         self.add_compiled_size(levels)?;
         if self.depth + levels > MAX_COMPILED_DEPTH {
-            return too_deep();
+            return too_deep_error();
         }
         self.depth += levels;
         let compiled = compile(self);
@@ -110,7 +114,7 @@ impl Compiler<'_> {
     /// Accounts for `size` more compiled parts.
     pub(super) fn add_compiled_size(&mut self, size: usize) -> Result<()> {
         self.size += size;
-        if self.size > MAX_COMPILED_SIZE { reject("54001", "the query is too complex; split it") } else { Ok(()) }
+        if self.size > MAX_COMPILED_SIZE { query_error("54001", "the query is too complex; split it") } else { Ok(()) }
     }
 }
 
@@ -122,7 +126,7 @@ impl WorkBudget {
     pub(crate) fn charge(&self, work: usize) -> Result<()> {
         self.0.set(self.0.get().saturating_add(work));
         if self.0.get() > MAX_WORK_UNITS {
-            return reject("54000", "the query needs too much memory or time; add a condition or LIMIT");
+            return query_error("54000", "the query needs too much memory or time; add a condition or LIMIT");
         }
         Ok(())
     }
@@ -155,7 +159,7 @@ fn add_value_size(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> 
     check_size(*bytes)?;
     match value {
         Datum::Array(_) | Datum::Record(_) if depth == MAX_VALUE_DEPTH => {
-            reject("54000", format!("a value has more than {MAX_VALUE_DEPTH} levels of arrays and records"))
+            query_error("54000", format!("a value has more than {MAX_VALUE_DEPTH} levels of arrays and records"))
         }
         Datum::Array(items) => items.iter().try_for_each(|item| add_value_size(item, depth + 1, bytes)),
         Datum::Record(fields) => fields.iter().try_for_each(|(_, field)| add_value_size(field, depth + 1, bytes)),
@@ -165,7 +169,7 @@ fn add_value_size(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> 
 
 /// Rejects a value of this size. Functions that multiply their input call this before they allocate.
 pub(super) fn check_size(bytes: usize) -> Result<()> {
-    if bytes > VALUE_BYTES_MAX { reject("54000", "a computed value is larger than 64 MiB") } else { Ok(()) }
+    if bytes > VALUE_BYTES_MAX { query_error("54000", "a computed value is larger than 64 MiB") } else { Ok(()) }
 }
 
 /// Rejects `values` if together they are larger than one value may be.

@@ -10,7 +10,7 @@ pub(super) fn unqualified_name(name: &ObjectName) -> String {
 }
 
 /// Returns the schema part of a qualified name.
-pub(super) fn schema_of(name: &ObjectName) -> Option<String> {
+pub(super) fn schema_name(name: &ObjectName) -> Option<String> {
     name.0.iter().rev().nth(1).and_then(|part| part.as_ident()).map(normalize_ident)
 }
 

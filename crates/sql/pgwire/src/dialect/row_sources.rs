@@ -1,9 +1,9 @@
 //! Row sources: tables, functions, joins, `UNION`, `VALUES` and `WITH`.
 
 use super::functions::items;
-use super::names::{schema_of, unqualified_name};
+use super::names::{schema_name, unqualified_name};
 use super::select::{COLUMNS_MAX, CommonTableExpr, Compiler, ROWS_MAX, Scope, normalize_ident, pushdown_condition};
-use super::{CompiledExpr, Env, ExecutionData, Node, Result, Row, Rows, RowsFn, ScopeColumn, reject, unsupported};
+use super::{CompiledExpr, Env, ExecutionData, Node, Result, Row, Rows, RowsFn, ScopeColumn, query_error, unsupported};
 use crate::catalog::Scan;
 use crate::datum::{Datum, cmp_nulls_last};
 use crate::types::PgType;
@@ -61,8 +61,8 @@ impl Compiler<'_> {
         outer: Option<&Scope<'_>>,
     ) -> Result<Node> {
         // At run time, each join calls the one to its left.
-        self.nested(from.iter().map(|table| 1 + table.joins.len()).sum(), |this| {
-            let mut all = Node { columns: Vec::new(), run: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
+        self.compile_nested(from.iter().map(|table| 1 + table.joins.len()).sum(), |this| {
+            let mut all = Node { columns: Vec::new(), rows_fn: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
             for table in from {
                 all = this.compile_join(all, &table.relation, None, tests, outer)?;
                 for join in &table.joins {
@@ -93,7 +93,7 @@ impl Compiler<'_> {
         if ready.is_empty() {
             return Ok(node);
         }
-        let (columns, run) = (node.columns, node.run);
+        let (columns, run) = (node.columns, node.rows_fn);
         let run = move |env: &Env<'_>| {
             let mut retained = Vec::new();
             for row in run(env)?.iter() {
@@ -105,7 +105,7 @@ impl Compiler<'_> {
             }
             Ok(Rc::new(retained))
         };
-        Ok(Node { columns, run: Rc::new(run) })
+        Ok(Node { columns, rows_fn: Rc::new(run) })
     }
 
     fn compile_join(
@@ -130,11 +130,11 @@ impl Compiler<'_> {
         let is_lateral = around.is_used.get();
         let columns = [&left.columns[..], &right.columns[..]].concat();
         if columns.len() > COLUMNS_MAX {
-            return reject("54011", format!("a join can have at most {COLUMNS_MAX} columns"));
+            return query_error("54011", format!("a join can have at most {COLUMNS_MAX} columns"));
         }
         let on = self.compile_join_constraint(constraint, &left.columns, &right.columns, &columns, outer)?;
         let widths = (left.columns.len(), right.columns.len());
-        let (left, right) = (left.run, right.run);
+        let (left, right) = (left.rows_fn, right.rows_fn);
         let run = move |env: &Env<'_>| {
             let lefts = left(env)?;
             let once = if is_lateral { None } else { Some(right(&env.subquery_env())?) };
@@ -161,7 +161,7 @@ impl Compiler<'_> {
                     rows.push([&one[..], &vec![Datum::Null; widths.1]].concat());
                 }
                 if rows.len() > ROWS_MAX {
-                    return reject("54000", "this join produces more than 5,000,000 rows; add a condition");
+                    return query_error("54000", "this join produces more than 5,000,000 rows; add a condition");
                 }
             }
             if let (true, Some(right_rows)) = (keeps_right, &once) {
@@ -171,7 +171,7 @@ impl Compiler<'_> {
             }
             Ok(Rc::new(rows))
         };
-        Ok(Node { columns, run: Rc::new(run) })
+        Ok(Node { columns, rows_fn: Rc::new(run) })
     }
 
     fn compile_join_constraint(
@@ -185,7 +185,7 @@ impl Compiler<'_> {
         let same = |name: &str| -> Result<CompiledExpr> {
             let index_of = |columns: &[ScopeColumn]| columns.iter().position(|column| column.name == name);
             let (Some(a), Some(b)) = (index_of(left), index_of(right)) else {
-                return reject("42703", format!("column \"{name}\" must exist on both sides of the join"));
+                return query_error("42703", format!("column \"{name}\" must exist on both sides of the join"));
             };
             let b = left.len() + b;
             Ok(CompiledExpr::new(PgType::BOOL, move |env| {
@@ -217,7 +217,7 @@ impl Compiler<'_> {
             }
             TableFactor::Derived { subquery, alias, .. } => {
                 let node = self.query(subquery, Some(around))?;
-                Ok(Node { columns: apply_alias(node.columns, alias.as_ref(), ""), run: node.run })
+                Ok(Node { columns: apply_alias(node.columns, alias.as_ref(), ""), rows_fn: node.rows_fn })
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
                 let node = self.compile_from(std::slice::from_ref(table_with_joins), &mut Vec::new(), Some(around))?;
@@ -225,21 +225,21 @@ impl Compiler<'_> {
                     Some(_) => apply_alias(node.columns, alias.as_ref(), ""),
                     None => node.columns,
                 };
-                Ok(Node { columns, run: node.run })
+                Ok(Node { columns, rows_fn: node.rows_fn })
             }
             other => unsupported(format!("{other} is not supported as a row source")),
         }
     }
 
     fn table(&mut self, name: &ObjectName, alias: Option<&TableAlias>, tests: &[&Expr]) -> Result<Node> {
-        let (schema, name) = (schema_of(name), unqualified_name(name));
+        let (schema, name) = (schema_name(name), unqualified_name(name));
         let known = self.ctes.iter().rposition(|(known, ..)| schema.is_none() && *known == name);
         if let Some(at) = known {
             return self.compile_cte_reference(at, alias, &name);
         }
         let named =
             |(column, ty): &(String, PgType)| ScopeColumn { table: String::new(), name: column.clone(), ty: *ty };
-        if let Some(relation) = self.catalog.relation(schema.as_deref(), &name) {
+        if let Some(relation) = self.catalog.find_relation(schema.as_deref(), &name) {
             let columns = self.catalog.relations[relation].columns.iter().map(named).collect();
             let columns = apply_alias(columns, alias, &name);
             let mut constants = Compiler { depth: self.depth, size: self.size, ..Compiler::new(self.catalog) };
@@ -249,23 +249,23 @@ impl Compiler<'_> {
             self.size = constants.size;
             let scan = self.scans.len();
             self.scans.push(Scan { relation, conditions, limit: None });
-            return Ok(Node { columns, run: Rc::new(move |env| Ok(env.data.scans[scan].clone())) });
+            return Ok(Node { columns, rows_fn: Rc::new(move |env| Ok(env.data.scans[scan].clone())) });
         }
         let Some(table) = self.catalog.table(schema.as_deref(), &name) else {
             let name = schema.map_or_else(|| name.clone(), |schema| format!("{schema}.{name}"));
-            return reject("42P01", format!("relation \"{name}\" does not exist"));
+            return query_error("42P01", format!("relation \"{name}\" does not exist"));
         };
         let columns = apply_alias(table.columns.iter().map(named).collect(), alias, &name);
         self.add_compiled_size(table.rows.len())?;
         let rows = Rc::new(table.rows.clone());
-        Ok(Node { columns, run: Rc::new(move |_| Ok(rows.clone())) })
+        Ok(Node { columns, rows_fn: Rc::new(move |_| Ok(rows.clone())) })
     }
 
     /// Compiles a reference to the CTE at index `at`.
     fn compile_cte_reference(&mut self, at: usize, alias: Option<&TableAlias>, name: &str) -> Result<Node> {
         let (_, names, common) = self.ctes[at].clone();
         let mut node = match common {
-            CommonTableExpr::Rows(columns, run) => Node { columns, run },
+            CommonTableExpr::Rows(columns, rows_fn) => Node { columns, rows_fn },
             CommonTableExpr::Query(query) => {
                 // A CTE sees only the CTEs defined before it.
                 let later = self.ctes.split_off(at);
@@ -275,7 +275,7 @@ impl Compiler<'_> {
             }
         };
         node.columns.iter_mut().zip(names).for_each(|(column, name)| column.name = name);
-        Ok(Node { columns: apply_alias(node.columns, alias, name), run: node.run })
+        Ok(Node { columns: apply_alias(node.columns, alias, name), rows_fn: node.rows_fn })
     }
 
     /// Registers a CTE, compiling it now if it is recursive.
@@ -301,7 +301,7 @@ impl Compiler<'_> {
         let next = self.set(right, None)?;
         self.ctes.pop();
         if next.columns.len() != columns.len() {
-            return reject("42601", "each UNION query must have the same number of columns");
+            return query_error("42601", "each UNION query must have the same number of columns");
         }
         let is_all = matches!(set_quantifier, SetQuantifier::All);
         let all: RowsFn = Rc::new(move |env| eval_recursive_cte(env, &first, &next, number, is_all));
@@ -316,9 +316,10 @@ impl Compiler<'_> {
             SetExpr::Select(_) => self.query(&wrap_in_query(body.clone()), outer),
             SetExpr::Values(values) => self.values(values, outer),
             SetExpr::SetOperation { left, op, set_quantifier, right } => {
-                let (left, right) = self.nested(1, |this| Ok((this.set(left, outer)?, this.set(right, outer)?)))?;
+                let (left, right) =
+                    self.compile_nested(1, |this| Ok((this.set(left, outer)?, this.set(right, outer)?)))?;
                 if left.columns.len() != right.columns.len() {
-                    return reject("42601", "each UNION query must have the same number of columns");
+                    return query_error("42601", "each UNION query must have the same number of columns");
                 }
                 let ty = |(a, b): (&ScopeColumn, &ScopeColumn)| ScopeColumn {
                     ty: if a.ty == PgType::UNKNOWN { b.ty } else { a.ty },
@@ -326,7 +327,7 @@ impl Compiler<'_> {
                 };
                 let columns: Vec<ScopeColumn> = left.columns.iter().zip(&right.columns).map(ty).collect();
                 let (op, is_all) = (*op, matches!(set_quantifier, SetQuantifier::All));
-                let (left, right, width) = (left.run, right.run, columns.len());
+                let (left, right, width) = (left.rows_fn, right.rows_fn, columns.len());
                 let run = move |env: &Env<'_>| {
                     let (a, b) = (left(env)?, right(env)?);
                     env.data.budget.charge_rows(a.len() + b.len(), width)?;
@@ -344,7 +345,7 @@ impl Compiler<'_> {
                     }
                     Ok(Rc::new(rows))
                 };
-                Ok(Node { columns, run: Rc::new(run) })
+                Ok(Node { columns, rows_fn: Rc::new(run) })
             }
             other => unsupported(format!("{other} is not supported as a row source")),
         }
@@ -357,7 +358,7 @@ impl Compiler<'_> {
         let rows = values.rows.iter().map(|one| &one.content).map(row).collect::<Result<Vec<_>>>()?;
         let width = rows.first().map_or(0, Vec::len);
         if width == 0 || rows.iter().any(|row| row.len() != width) {
-            return reject("42601", "VALUES lists must all be the same length");
+            return query_error("42601", "VALUES lists must all be the same length");
         }
         let ty =
             |at: usize| rows.iter().map(|row| row[at].ty).find(|ty| *ty != PgType::UNKNOWN).unwrap_or(PgType::TEXT);
@@ -367,7 +368,7 @@ impl Compiler<'_> {
             let row = |row: &Vec<CompiledExpr>| row.iter().map(|value| value.value(env)).collect::<Result<Row>>();
             Ok(Rc::new(rows.iter().map(row).collect::<Result<Vec<Row>>>()?))
         };
-        Ok(Node { columns, run: Rc::new(run) })
+        Ok(Node { columns, rows_fn: Rc::new(run) })
     }
 
     /// Compiles a function in `FROM`. Each element of a set becomes a row; any other value becomes one row.
@@ -379,7 +380,7 @@ impl Compiler<'_> {
         with_ordinality: bool,
         around: &Scope<'_>,
     ) -> Result<Node> {
-        let code = self.call_by_name(name, arguments, around)?;
+        let code = self.compile_named_call(name, arguments, around)?;
         if let Some(columns) = super::functions::record_columns(&unqualified_name(name)) {
             let columns: Vec<ScopeColumn> = columns
                 .iter()
@@ -394,12 +395,12 @@ impl Compiler<'_> {
                 };
                 Ok(Rc::new(items.iter().map(row).collect()))
             };
-            return Ok(Node { columns, run: Rc::new(run) });
+            return Ok(Node { columns, rows_fn: Rc::new(run) });
         }
         let one = match code.is_set {
             true => code,
             false => {
-                let (ty, run) = (code.ty, code.run);
+                let (ty, run) = (code.ty, code.eval_fn);
                 CompiledExpr { is_set: true, ..CompiledExpr::new(ty, move |env| Ok(Datum::Array([run(env)?].into()))) }
             }
         };
@@ -436,7 +437,7 @@ fn set_rows(name: &str, sets: Vec<(PgType, CompiledExpr)>, alias: Option<&TableA
         };
         Ok(Rc::new((0..count).map(row).collect()))
     };
-    Node { columns: apply_alias(columns, alias, name), run: Rc::new(run) }
+    Node { columns: apply_alias(columns, alias, name), rows_fn: Rc::new(run) }
 }
 
 /// Wraps a `SELECT` in a query without `ORDER BY`.
@@ -464,14 +465,14 @@ fn eval_recursive_cte(env: &Env<'_>, first: &Node, next: &Node, number: usize, i
         }
         working[number] = rows;
     };
-    let mut all = (first.run)(env)?.to_vec();
+    let mut all = (first.rows_fn)(env)?.to_vec();
     let mut last = Rc::new(all.clone());
     for _ in 0..MAX_RECURSION_ITERATIONS {
         if last.is_empty() {
             return Ok(Rc::new(all));
         }
         set(env.data, last);
-        let mut found = (next.run)(env)?.to_vec();
+        let mut found = (next.rows_fn)(env)?.to_vec();
         if !is_all {
             env.data.budget.charge_rows(all.len(), 0)?;
             let mut is_new = first_occurrences(all.iter().chain(&found)).split_off(all.len()).into_iter();
@@ -480,5 +481,5 @@ fn eval_recursive_cte(env: &Env<'_>, first: &Node, next: &Node, number: usize, i
         all.extend(found.iter().cloned());
         last = Rc::new(found);
     }
-    reject("54001", "the recursive query exceeded the iteration limit")
+    query_error("54001", "the recursive query exceeded the iteration limit")
 }

@@ -1,6 +1,6 @@
 //! Arithmetic and comparison operators.
 
-use super::{Result, reject};
+use super::{Result, query_error};
 use crate::datum::{Datum, MAX_SCALE};
 use crate::types::PgType;
 use regex::RegexBuilder;
@@ -39,8 +39,8 @@ pub(super) fn arithmetic_result_type(operator: &str, a: PgType, b: PgType) -> Pg
     }
 }
 
-fn out_of_range<T>() -> Result<T> {
-    reject("22003", "the result is out of range")
+fn out_of_range_error<T>() -> Result<T> {
+    query_error("22003", "the result is out of range")
 }
 
 /// Rescales two numbers to a common scale.
@@ -60,21 +60,21 @@ fn align_scales(a: &Datum, b: &Datum) -> Option<(i128, i128, u32)> {
 pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) -> Result<Datum> {
     let is_zero = |value: &Datum| value.as_float() == Some(0.0);
     if matches!(operator, "/" | "%") && is_zero(b) {
-        return reject("22012", "division by zero");
+        return query_error("22012", "division by zero");
     }
     match (a, b) {
         (Datum::Null, _) | (_, Datum::Null) => return Ok(Datum::Null),
         (Datum::Timestamp(a), Datum::Timestamp(b)) => {
-            return a.checked_sub(*b).map_or_else(out_of_range, |by| Ok(Datum::Time(by)));
+            return a.checked_sub(*b).map_or_else(out_of_range_error, |by| Ok(Datum::Time(by)));
         }
         (Datum::Timestamp(at), Datum::Time(by)) => {
             let moved = if operator == "-" { at.checked_sub(*by) } else { at.checked_add(*by) };
-            return moved.map_or_else(out_of_range, |at| Ok(Datum::Timestamp(at)));
+            return moved.map_or_else(out_of_range_error, |at| Ok(Datum::Timestamp(at)));
         }
         (Datum::Date(days), by) if ty == PgType::DATE => {
             let by = by.as_int().and_then(|by| i32::try_from(by).ok()).unwrap_or(0);
             let moved = if operator == "-" { days.checked_sub(by) } else { days.checked_add(by) };
-            return moved.map_or_else(out_of_range, |days| Ok(Datum::Date(days)));
+            return moved.map_or_else(out_of_range_error, |days| Ok(Datum::Date(days)));
         }
         (Datum::Date(a), Datum::Date(b)) => return Ok(Datum::Int(i64::from(*a) - i64::from(*b))),
         (Datum::Int(a), Datum::Int(b)) => {
@@ -90,7 +90,7 @@ pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) 
                 ">>" => u32::try_from(*b).ok().and_then(|by| a.checked_shr(by)),
                 _ => None,
             };
-            return number.map_or_else(out_of_range, |number| Ok(Datum::Int(number)));
+            return number.map_or_else(out_of_range_error, |number| Ok(Datum::Int(number)));
         }
         _ => {}
     }
@@ -102,10 +102,10 @@ pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) 
             "%" => x.checked_rem(y).map(|rest| (rest, scale)),
             _ => x.checked_mul(10_i128.pow(QUOTIENT_SCALE)).and_then(|x| x.checked_div(y)).map(|q| (q, QUOTIENT_SCALE)),
         };
-        return result.map_or_else(out_of_range, |(unscaled, scale)| Ok(Datum::Numeric(unscaled, scale)));
+        return result.map_or_else(out_of_range_error, |(unscaled, scale)| Ok(Datum::Numeric(unscaled, scale)));
     }
     let (Some(x), Some(y)) = (a.as_float(), b.as_float()) else {
-        return reject("42883", format!("unsupported operation: {} {operator} {}", a.to_text(), b.to_text()));
+        return query_error("42883", format!("unsupported operation: {} {operator} {}", a.to_text(), b.to_text()));
     };
     Ok(Datum::Float(match operator {
         "+" => x + y,
@@ -114,7 +114,7 @@ pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) 
         "/" => x / y,
         "%" => x % y,
         "^" => x.powf(y),
-        _ => return reject("42883", format!("operator {operator} does not exist for these types")),
+        _ => return query_error("42883", format!("operator {operator} does not exist for these types")),
     }))
 }
 
@@ -165,7 +165,7 @@ pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
         }
         "@>" | "<@" | "&&" => {
             let (Datum::Array(a), Datum::Array(b)) = (a, b) else {
-                return reject("42883", format!("operator {operator} requires array operands"));
+                return query_error("42883", format!("operator {operator} requires array operands"));
             };
             match operator {
                 "@>" => b.iter().all(|item| a.contains(item)),
@@ -173,7 +173,7 @@ pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
                 _ => a.iter().any(|item| b.contains(item)),
             }
         }
-        _ => return reject("42883", format!("unsupported operator {operator}")),
+        _ => return query_error("42883", format!("unsupported operator {operator}")),
     };
     Ok(Datum::Bool(is))
 }
@@ -181,7 +181,7 @@ pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
 fn matches_regex(text: &str, pattern: &str, ignores_case: bool) -> Result<bool> {
     match RegexBuilder::new(pattern).case_insensitive(ignores_case).size_limit(1 << 20).build() {
         Ok(regex) => Ok(regex.is_match(text)),
-        Err(error) => reject("2201B", format!("invalid regular expression: {error}")),
+        Err(error) => query_error("2201B", format!("invalid regular expression: {error}")),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::functions::GROUPING_ERROR;
 use super::row_sources::first_occurrences;
-use super::{CompiledExpr, Env, Node, Result, Row, RowsFn, ScopeColumn, reject, unsupported};
+use super::{CompiledExpr, Env, Node, Result, Row, RowsFn, ScopeColumn, query_error, unsupported};
 use crate::catalog::{Catalog, Scan};
 use crate::datum::{Datum, cmp_nulls_last};
 use crate::types::PgType;
@@ -56,7 +56,7 @@ pub(crate) struct Compiler<'c> {
     pub(super) parameters: Vec<Rc<Cell<PgType>>>,
     /// The partition and order keys of the current `SELECT`'s window functions.
     pub(crate) windows: Vec<Window>,
-    /// See [`Compiler::nested`] and [`Compiler::add_compiled_size`].
+    /// See [`Compiler::compile_nested`] and [`Compiler::add_compiled_size`].
     pub(super) depth: usize,
     pub(super) size: usize,
 }
@@ -77,7 +77,7 @@ pub(crate) type Window = (Vec<CompiledExpr>, Vec<(CompiledExpr, bool)>);
 /// A compiled `SELECT`, before sorting.
 struct CompiledSelect {
     columns: Vec<ScopeColumn>,
-    run: SortKeyRowsFn,
+    rows_fn: SortKeyRowsFn,
 }
 
 impl<'c> Compiler<'c> {
@@ -98,10 +98,10 @@ impl<'c> Compiler<'c> {
         let known = self.ctes.len();
         if let Some(with) = &query.with {
             for table in &with.cte_tables {
-                self.nested(1, |this| this.register_cte(table, with.recursive))?;
+                self.compile_nested(1, |this| this.register_cte(table, with.recursive))?;
             }
         }
-        let output = self.nested(QUERY_DEPTH_COST, |this| this.compile_ordered_query(query, outer));
+        let output = self.compile_nested(QUERY_DEPTH_COST, |this| this.compile_ordered_query(query, outer));
         self.ctes.truncate(known);
         output
     }
@@ -123,7 +123,7 @@ impl<'c> Compiler<'c> {
             body => {
                 let node = self.set(body, outer)?;
                 let keys = self.compile_sort_keys(by, &node.columns, &node.columns)?;
-                let (columns, run) = (node.columns, node.run);
+                let (columns, run) = (node.columns, node.rows_fn);
                 let run = move |env: &Env<'_>| {
                     let keyed = |row: &Row| {
                         let inner = env.with_row(row);
@@ -133,7 +133,7 @@ impl<'c> Compiler<'c> {
                     env.data.budget.charge_rows(rows.len(), rows.first().map_or(0, Vec::len) + keys.len())?;
                     rows.iter().map(keyed).collect()
                 };
-                CompiledSelect { columns, run: Rc::new(run) }
+                CompiledSelect { columns, rows_fn: Rc::new(run) }
             }
         };
         // Push the limit down to the scan if nothing changes the number or order of rows.
@@ -145,7 +145,7 @@ impl<'c> Compiler<'c> {
             self.scans[first_scan].limit = usize::try_from(count).ok();
         }
         let run = move |env: &Env<'_>| {
-            let mut rows = (selected.run)(env)?;
+            let mut rows = (selected.rows_fn)(env)?;
             if !directions.is_empty() {
                 rows.sort_by(|(_, a), (_, b)| compare_sort_keys(a, b, &directions));
             }
@@ -156,7 +156,7 @@ impl<'c> Compiler<'c> {
             let (from, most) = (count(&offset)?.unwrap_or(0), count(&limit)?.unwrap_or(usize::MAX));
             Ok(Rc::new(rows.into_iter().skip(from).take(most).map(|(row, _)| row).collect::<Vec<Row>>()))
         };
-        Ok(Node { columns: selected.columns, run: Rc::new(run) })
+        Ok(Node { columns: selected.columns, rows_fn: Rc::new(run) })
     }
 
     /// Compiles `LIMIT` and `OFFSET`.
@@ -198,7 +198,7 @@ impl<'c> Compiler<'c> {
         match expr {
             Expr::Value(value) => match value.value.to_string().parse::<usize>() {
                 Ok(number) if (1..=result.len()).contains(&number) => Ok(Some(number - 1)),
-                Ok(number) => reject("42P10", format!("ORDER BY position {number} is not in select list")),
+                Ok(number) => query_error("42P10", format!("ORDER BY position {number} is not in select list")),
                 Err(_) => Ok(None),
             },
             Expr::Identifier(ident) => Ok(result.iter().position(|column| column.name == normalize_ident(ident))),
@@ -259,7 +259,7 @@ impl<'c> Compiler<'c> {
             Some(Distinct::On(_)) => return unsupported("DISTINCT ON is not supported; use DISTINCT"),
         };
         let steps = SelectSteps { from, tests, groups, is_grouped, having, codes, keys, is_distinct, windows };
-        Ok(CompiledSelect { columns, run: Rc::new(move |env| steps.run(env)) })
+        Ok(CompiledSelect { columns, rows_fn: Rc::new(move |env| steps.run(env)) })
     }
 }
 
@@ -313,7 +313,7 @@ fn expand_select_list(items: &[SelectItem], columns: &[ScopeColumn]) -> Result<V
             other => return unsupported(format!("unsupported select item: {other}")),
         }
         if found.len() > COLUMNS_MAX {
-            return reject("54011", format!("a query can return at most {COLUMNS_MAX} columns"));
+            return query_error("54011", format!("a query can return at most {COLUMNS_MAX} columns"));
         }
     }
     Ok(found)
@@ -357,7 +357,7 @@ struct SelectSteps {
 
 impl SelectSteps {
     fn run(&self, env: &Env<'_>) -> Result<Vec<RowWithSortKeys>> {
-        let rows = (self.from.run)(env)?;
+        let rows = (self.from.rows_fn)(env)?;
         let passes = |row: &&Row| -> Result<bool> {
             let inner = env.with_row(row);
             self.tests.iter().try_fold(true, |all, test| Ok(all && test.is_true(&inner)?))
@@ -430,7 +430,7 @@ impl SelectSteps {
             self.keys.iter().map(key).collect::<Result<Vec<Datum>>>()
         };
         if output.len() > ROWS_MAX {
-            return reject("54000", "the query produces more than 5,000,000 rows; add a condition");
+            return query_error("54000", "the query produces more than 5,000,000 rows; add a condition");
         }
         if !self.codes.iter().any(|code| code.is_set) {
             let keys = keys(&row)?;

@@ -2,7 +2,7 @@
 
 use super::{Compiler, cast_to, parse_number};
 use crate::ast::{Expression, ExpressionKind as Written};
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::expr::{Expr, ExprKind};
 use crate::types::Type;
 
@@ -10,11 +10,11 @@ impl Compiler<'_> {
     pub(super) fn field(&mut self, at: usize, a: &Expression, name: &str) -> Result<(ExprKind, Type)> {
         let a = self.compile(a)?;
         let Type::Struct(fields) = &a.ty else {
-            return reject(at, format!("-> requires a STRUCT, not {}", a.ty));
+            return error_at(at, format!("-> requires a STRUCT, not {}", a.ty));
         };
         let Some(found) = fields.iter().position(|(known, _)| known == name) else {
             let known: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
-            return reject(at, format!("unknown field {name}; available: {}", known.join(", ")));
+            return error_at(at, format!("unknown field {name}; available: {}", known.join(", ")));
         };
         let ty = fields[found].1.clone();
         Ok((ExprKind::Field(Box::new(a), found), ty))
@@ -26,7 +26,10 @@ impl Compiler<'_> {
             Written::Array(items) => {
                 let (items, ty) = self.compile_to_common_type(items)?;
                 if ty == Type::Null {
-                    return reject(at, "cannot infer the array's type; add a typed element such as CAST(NULL AS INT)");
+                    return error_at(
+                        at,
+                        "cannot infer the array's type; add a typed element such as CAST(NULL AS INT)",
+                    );
                 }
                 (ExprKind::Array(items), Type::array(ty))
             }
@@ -35,7 +38,7 @@ impl Compiler<'_> {
                 let ((keys, key), (values, value)) =
                     (self.compile_to_common_type(&keys)?, self.compile_to_common_type(&values)?);
                 if key == Type::Null || value == Type::Null {
-                    return reject(at, "cannot infer the map's type; add a typed entry such as MAP('a' := 1)");
+                    return error_at(at, "cannot infer the map's type; add a typed entry such as MAP('a' := 1)");
                 }
                 (ExprKind::Map(keys.into_iter().zip(values).collect()), Type::map(key, value))
             }
@@ -44,14 +47,14 @@ impl Compiler<'_> {
                 for (name, value) in fields {
                     let value = self.compile(value)?;
                     if names.iter().any(|(known, _)| known == name) {
-                        return reject(at, format!("duplicate field {name}"));
+                        return error_at(at, format!("duplicate field {name}"));
                     }
                     names.push((name.clone(), value.ty.clone()));
                     values.push(value);
                 }
                 (ExprKind::Struct(values), Type::Struct(names.into()))
             }
-            _ => return reject(at, "this expression is not allowed here"),
+            _ => return error_at(at, "this expression is not allowed here"),
         };
         Ok(Expr { kind, ty })
     }
@@ -59,7 +62,9 @@ impl Compiler<'_> {
     /// Compiles an expression, parsing string literals nested in arrays, maps and structs as the matching part of `ty`.
     pub(super) fn compile_with_type_hint(&mut self, written: &Expression, ty: &Type) -> Result<Expr> {
         let part = |parser: &mut Self, written: &Expression, ty: &Type| match &written.kind {
-            Written::Text(text) if ty.is_number() || *ty == Type::Boolean => parser.literal(written.pos, text, ty),
+            Written::Text(text) if ty.is_number() || *ty == Type::Boolean => {
+                parser.parse_string_literal(written.pos, text, ty)
+            }
             _ => parser.compile_with_type_hint(written, ty),
         };
         match (&written.kind, ty) {
@@ -115,7 +120,7 @@ impl Compiler<'_> {
                 *item = cast_to(item.clone(), &Type::String);
             }
             let Some(common) = ty.common_supertype(&item.ty) else {
-                return reject(
+                return error_at(
                     written.pos,
                     format!("type mismatch: this value is {}, but another is {ty}; CAST one of them", item.ty),
                 );
@@ -131,10 +136,10 @@ impl Compiler<'_> {
                         ty = ty.common_supertype(&number.ty).unwrap_or(ty);
                         *item = number;
                     }
-                    None => return reject(written.pos, format!("'{text}' is not a valid {ty}")),
+                    None => return error_at(written.pos, format!("'{text}' is not a valid {ty}")),
                 },
                 Type::String => {}
-                _ => *item = self.literal(written.pos, text, &ty)?,
+                _ => *item = self.parse_string_literal(written.pos, text, &ty)?,
             }
         }
         Ok((found.into_iter().map(|item| cast_to(item, &ty)).collect(), ty))

@@ -2,15 +2,15 @@
 
 use super::Compiler;
 use crate::ast::{Expression, ExpressionKind as Written};
-use crate::error::{Result, reject};
-use crate::expr::{Expr, ExprKind, HigherOrder};
+use crate::error::{Result, error_at};
+use crate::expr::{Expr, ExprKind, HigherOrderFn};
 use crate::types::Type;
 
-pub(super) fn higher_order_fn(name: &str) -> Option<HigherOrder> {
+pub(super) fn higher_order_fn(name: &str) -> Option<HigherOrderFn> {
     Some(match name {
-        "TRANSFORM" => HigherOrder::Transform,
-        "FILTER" => HigherOrder::Filter,
-        "REDUCE" => HigherOrder::Reduce,
+        "TRANSFORM" => HigherOrderFn::Transform,
+        "FILTER" => HigherOrderFn::Filter,
+        "REDUCE" => HigherOrderFn::Reduce,
         _ => return None,
     })
 }
@@ -20,32 +20,35 @@ impl Compiler<'_> {
         &mut self,
         at: usize,
         name: &str,
-        walk: HigherOrder,
+        walk: HigherOrderFn,
         arguments: &[Expression],
     ) -> Result<Expr> {
         let Some((collection, rest)) = arguments.split_first() else {
-            return reject(at, format!("{name} takes an ARRAY or a MAP and a lambda: {name}(numbers, x => x + 1)"));
+            return error_at(at, format!("{name} takes an ARRAY or a MAP and a lambda: {name}(numbers, x => x + 1)"));
         };
         let collection = self.compile(collection)?;
         let items: Vec<Type> = match &collection.ty {
             Type::Array(ty) => vec![(**ty).clone()],
             Type::Map(key, value) => vec![(**key).clone(), (**value).clone()],
-            ty => return reject(at, format!("{name} requires an ARRAY or a MAP, not {ty}")),
+            ty => return error_at(at, format!("{name} requires an ARRAY or a MAP, not {ty}")),
         };
         let is_map = items.len() == 2;
-        let expected = if walk == HigherOrder::Transform && is_map || walk == HigherOrder::Reduce { 2 } else { 1 };
+        let expected = if walk == HigherOrderFn::Transform && is_map || walk == HigherOrderFn::Reduce { 2 } else { 1 };
         if rest.len() != expected {
-            return reject(at, format!("{name} takes {expected} arguments after the ARRAY or MAP, not {}", rest.len()));
+            return error_at(
+                at,
+                format!("{name} takes {expected} arguments after the ARRAY or MAP, not {}", rest.len()),
+            );
         }
         let mut values = vec![collection];
         let (lambdas, ty) = match walk {
-            HigherOrder::Reduce => {
+            HigherOrderFn::Reduce => {
                 let mut start = self.compile(&rest[0])?;
                 let with_start: Vec<Type> = [vec![start.ty.clone()], items].concat();
                 let mut body = self.compile_lambda(&rest[1], &with_start)?;
                 if body.ty != start.ty {
                     let Some(common) = body.ty.common_supertype(&start.ty) else {
-                        return reject(
+                        return error_at(
                             rest[1].pos,
                             format!(
                                 "the lambda returns {}, but must return {} to match the initial value",
@@ -57,7 +60,7 @@ impl Compiler<'_> {
                     let with_start: Vec<Type> = [vec![common.clone()], with_start[1..].to_vec()].concat();
                     body = self.compile_lambda(&rest[1], &with_start)?;
                     if body.ty != common {
-                        return reject(
+                        return error_at(
                             rest[1].pos,
                             format!("the lambda returns {}, but must return {common}", body.ty),
                         );
@@ -67,14 +70,14 @@ impl Compiler<'_> {
                 values.push(start);
                 (vec![body], ty)
             }
-            HigherOrder::Filter => {
+            HigherOrderFn::Filter => {
                 let body = self.compile_lambda(&rest[0], &items)?;
                 if body.ty != Type::Boolean {
-                    return reject(rest[0].pos, format!("the lambda must return BOOLEAN, not {}", body.ty));
+                    return error_at(rest[0].pos, format!("the lambda must return BOOLEAN, not {}", body.ty));
                 }
                 (vec![body], values[0].ty.clone())
             }
-            HigherOrder::Transform => {
+            HigherOrderFn::Transform => {
                 let bodies =
                     rest.iter().map(|lambda| self.compile_lambda(lambda, &items)).collect::<Result<Vec<_>>>()?;
                 let ty = match &bodies[..] {
@@ -89,11 +92,11 @@ impl Compiler<'_> {
 
     fn compile_lambda(&mut self, written: &Expression, parameters: &[Type]) -> Result<Expr> {
         let Written::Lambda { names, body } = &written.kind else {
-            return reject(written.pos, "expected a lambda, such as x => x + 1");
+            return error_at(written.pos, "expected a lambda, such as x => x + 1");
         };
         if names.len() != parameters.len() {
             let (found, expected) = (names.len(), parameters.len());
-            return reject(written.pos, format!("this lambda must have {expected} parameters, but has {found}"));
+            return error_at(written.pos, format!("this lambda must have {expected} parameters, but has {found}"));
         }
         let outer = self.locals.len();
         self.locals.extend(names.iter().cloned().zip(parameters.iter().cloned()));

@@ -1,10 +1,10 @@
 //! `TRANSFORM`, `FILTER` and `REDUCE`, which call a lambda for each item of an array or each pair of a map.
 
-use crate::expr::{Expr, HigherOrder, Scope};
+use crate::expr::{Expr, HigherOrderFn, Scope};
 use crate::value::Value;
 
 /// Evaluates a higher-order function. `values` holds the collection and, for `REDUCE`, the initial value.
-pub(crate) fn eval_higher_order(walk: HigherOrder, values: &[Value], lambdas: &[Expr], scope: Scope<'_>) -> Value {
+pub(crate) fn eval_higher_order(walk: HigherOrderFn, values: &[Value], lambdas: &[Expr], scope: Scope<'_>) -> Value {
     let call = |lambda: &Expr, parameters: &[&Value]| -> Value {
         let mut locals = scope.locals.to_vec();
         locals.extend(parameters.iter().map(|value| (*value).clone()));
@@ -12,23 +12,23 @@ pub(crate) fn eval_higher_order(walk: HigherOrder, values: &[Value], lambdas: &[
     };
     let [first, ..] = lambdas else { return Value::Null };
     match (walk, values) {
-        (HigherOrder::Transform, [Value::Array(items)]) => {
+        (HigherOrderFn::Transform, [Value::Array(items)]) => {
             Value::Array(items.iter().map(|item| call(first, &[item])).collect())
         }
-        (HigherOrder::Transform, [Value::Map(pairs)]) => {
+        (HigherOrderFn::Transform, [Value::Map(pairs)]) => {
             Value::map(pairs.iter().map(|(key, value)| (call(first, &[key, value]), call(&lambdas[1], &[key, value]))))
         }
-        (HigherOrder::Filter, [Value::Array(items)]) => {
+        (HigherOrderFn::Filter, [Value::Array(items)]) => {
             Value::Array(items.iter().filter(|item| call(first, &[item]).is_true()).cloned().collect())
         }
-        (HigherOrder::Filter, [Value::Map(pairs)]) => {
+        (HigherOrderFn::Filter, [Value::Map(pairs)]) => {
             Value::Map(pairs.iter().filter(|(key, value)| call(first, &[key, value]).is_true()).cloned().collect())
         }
-        (HigherOrder::Reduce, [Value::Null, start]) => start.clone(),
-        (HigherOrder::Reduce, [Value::Array(items), start]) => items
+        (HigherOrderFn::Reduce, [Value::Null, start]) => start.clone(),
+        (HigherOrderFn::Reduce, [Value::Array(items), start]) => items
             .iter()
             .fold(start.clone(), |so_far, item| scope.budget.with_scoped_memory(|| call(first, &[&so_far, item]))),
-        (HigherOrder::Reduce, [Value::Map(pairs), start]) => {
+        (HigherOrderFn::Reduce, [Value::Map(pairs), start]) => {
             pairs.iter().fold(start.clone(), |so_far, (key, value)| {
                 scope.budget.with_scoped_memory(|| call(first, &[&so_far, key, value]))
             })

@@ -156,7 +156,7 @@ impl Codec {
                 to.push_str(scalar::protobuf_default(shape))
             }
             (_, _, SchemaShape::Scalar(field)) => scalar::write(self.schema.kind(), value, ty, field, to)?,
-            _ => json::write(value, ty, TimeFormat::Numbers, to),
+            _ => json::write(value, ty, TimeFormat::Numeric, to),
         }
         Ok(())
     }
@@ -164,7 +164,7 @@ impl Codec {
     fn write_struct(&self, cells: &[NamedValue<'_>], shape: &SchemaShape, to: &mut String) -> Result<(), FormatError> {
         let SchemaShape::Record(fields) = shape else {
             let cells = cells.iter().map(|((name, ty), value)| ((name.as_str(), ty), *value));
-            json::write_object(cells, TimeFormat::Numbers, to);
+            json::write_object(cells, TimeFormat::Numeric, to);
             return Ok(());
         };
         to.push('{');

@@ -10,7 +10,7 @@ mod test_registry;
 #[cfg(test)]
 mod tests;
 
-use crate::error::{FormatError, Result, reject};
+use crate::error::{FormatError, Result, error_at};
 use crate::json::{self, Reader, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
@@ -34,7 +34,7 @@ pub enum Format {
     /// A single value encoded as by Kafka's built-in serializers.
     Kafka,
     /// A schema-based format: `AVRO`, `JSON_SR`, `PROTOBUF` or `PROTOBUF_NOSR`.
-    WithSchema(&'static str),
+    SchemaBased(&'static str),
     /// No value.
     None,
 }
@@ -95,10 +95,10 @@ impl Format {
             "KAFKA" => Format::Kafka,
             "NONE" => Format::None,
             other => match SCHEMA_FORMATS.into_iter().find(|known| *known == other) {
-                Some(known) => Format::WithSchema(known),
+                Some(known) => Format::SchemaBased(known),
                 None => {
                     let known = format!("JSON, DELIMITED, KAFKA, {} or NONE", SCHEMA_FORMATS.join(", "));
-                    return reject(at, format!("unknown format {other}; use {known}"));
+                    return error_at(at, format!("unknown format {other}; use {known}"));
                 }
             },
         })
@@ -109,25 +109,25 @@ impl Format {
             Format::Json => "JSON",
             Format::Delimited(_) => "DELIMITED",
             Format::Kafka => "KAFKA",
-            Format::WithSchema(name) => name,
+            Format::SchemaBased(name) => name,
             Format::None => "NONE",
         }
     }
 
     /// Returns whether records in this format carry a schema registry ID.
     pub(crate) fn needs_registry(self) -> bool {
-        matches!(self, Format::WithSchema(name) if name != PROTOBUF_NOSR)
+        matches!(self, Format::SchemaBased(name) if name != PROTOBUF_NOSR)
     }
 
     /// Returns whether even a single column is wrapped. True for Protobuf, which can only encode messages.
     pub(crate) fn always_wraps(self) -> bool {
-        matches!(self, Format::WithSchema(PROTOBUF | PROTOBUF_NOSR))
+        matches!(self, Format::SchemaBased(PROTOBUF | PROTOBUF_NOSR))
     }
 
     /// Rejects a format that needs a schema registry if none is configured.
     pub(crate) fn check_registry(self, at: usize, has_registry: bool) -> Result<Format> {
         match self {
-            Format::WithSchema(name) if self.needs_registry() && !has_registry => {
+            Format::SchemaBased(name) if self.needs_registry() && !has_registry => {
                 let message = format!("{name} requires a schema registry; use JSON, DELIMITED or KAFKA");
                 Err(crate::SqlError::unsupported(at, message))
             }
@@ -150,7 +150,7 @@ impl Layout {
 
     /// Attaches the schemas of `subject` if the format is schema-based.
     pub(crate) fn with_schemas(self, registry: Option<&Registry>, subject: String, options: SchemaOptions) -> Layout {
-        let Format::WithSchema(format) = self.format else { return self };
+        let Format::SchemaBased(format) = self.format else { return self };
         let derived_schema = schema::from_layout(format, &self, &subject, &options);
         let registry = registry.filter(|_| self.format.needs_registry()).cloned();
         let schemas = TopicSchemas { registry, subject, options, derived_schema, target: Mutex::default() };
@@ -171,7 +171,7 @@ impl Layout {
     /// with different schemas can have different bytes.
     pub(crate) fn internal_key_layout(&self) -> Layout {
         match self.format {
-            Format::WithSchema(_) => Layout::for_keys(Format::Json, self.columns.clone()),
+            Format::SchemaBased(_) => Layout::for_keys(Format::Json, self.columns.clone()),
             _ => self.clone(),
         }
     }
@@ -190,7 +190,7 @@ impl Layout {
         }
         let columns: Vec<String> = self.columns.iter().map(|(name, ty)| format!("{name} {ty}")).collect();
         let (name, columns) = (self.format.name(), columns.join(", "));
-        reject(
+        error_at(
             at,
             format!(
                 "{name} cannot represent a column name or type in ({columns}); rename or CAST the column, or use JSON"
@@ -203,10 +203,13 @@ impl Layout {
         let side = if is_key { "key" } else { "value" };
         let Layout { format, columns, .. } = self;
         if is_key && let Some((name, ty)) = columns.iter().find(|(_, ty)| has_map(ty)) {
-            return reject(at, format!("{name} is {ty}, but a MAP cannot be a key: its serialized order is undefined"));
+            return error_at(
+                at,
+                format!("{name} is {ty}, but a MAP cannot be a key: its serialized order is undefined"),
+            );
         }
         match format {
-            Format::None if !columns.is_empty() => reject(
+            Format::None if !columns.is_empty() => error_at(
                 at,
                 format!("format NONE does not allow {side} columns; use {}_FORMAT = 'JSON'", side.to_uppercase()),
             ),
@@ -214,30 +217,33 @@ impl Layout {
                 [] => Ok(()),
                 [(name, ty)] => match kafka::has(ty) {
                     true => Ok(()),
-                    false => reject(
+                    false => error_at(
                         at,
                         format!("{name} is {ty}, which the KAFKA format does not support; use FORMAT = 'JSON'"),
                     ),
                 },
                 _ => {
                     let count = columns.len();
-                    reject(at, format!("the KAFKA format supports one {side} column, not {count}; use FORMAT = 'JSON'"))
+                    error_at(
+                        at,
+                        format!("the KAFKA format supports one {side} column, not {count}; use FORMAT = 'JSON'"),
+                    )
                 }
             },
             Format::Delimited(_) => match columns.iter().find(|(_, ty)| !delimited::has(ty)) {
                 Some((name, ty)) => {
-                    reject(at, format!("{name} is {ty}, which the DELIMITED format does not support; use JSON"))
+                    error_at(at, format!("{name} is {ty}, which the DELIMITED format does not support; use JSON"))
                 }
                 None => Ok(()),
             },
             Format::Json => match columns.iter().find(|(_, ty)| has_non_string_map_key(ty)) {
                 Some((name, ty)) => {
-                    reject(at, format!("{name} is {ty}, but the JSON format requires MAP keys to be STRING"))
+                    error_at(at, format!("{name} is {ty}, but the JSON format requires MAP keys to be STRING"))
                 }
                 None => Ok(()),
             },
-            Format::WithSchema(PROTOBUF_NOSR) => self.check_writable(at),
-            Format::WithSchema(_) | Format::None => Ok(()),
+            Format::SchemaBased(PROTOBUF_NOSR) => self.check_writable(at),
+            Format::SchemaBased(_) | Format::None => Ok(()),
         }
     }
 
@@ -265,7 +271,7 @@ impl Layout {
             },
             Format::Delimited(delimiter) => delimited::read(bytes, delimiter, &self.columns, is_needed, found),
             Format::Json => self.decode_json(Reader::new(std::str::from_utf8(bytes).ok()?), is_needed, found),
-            Format::WithSchema(_) => {
+            Format::SchemaBased(_) => {
                 self.decode_json(Reader::new(&self.schemas.as_ref()?.read(bytes)?), is_needed, found)
             }
         }
@@ -315,17 +321,17 @@ impl Layout {
         match self.format {
             Format::None => None,
             // Without declared key columns, the key is null.
-            Format::WithSchema(_) if self.columns.is_empty() => None,
+            Format::SchemaBased(_) if self.columns.is_empty() => None,
             Format::Kafka => kafka::write(values.first()?),
             Format::Delimited(delimiter) => Some(delimited::write(values, delimiter, &self.columns)),
-            Format::WithSchema(name) => unreachable!("{name} needs a schema"),
+            Format::SchemaBased(name) => unreachable!("{name} needs a schema"),
             Format::Json => {
                 let mut text = String::with_capacity(16 * values.len());
                 match &self.columns[..] {
-                    [(_, ty)] if !self.is_wrapped => json::write(&values[0], ty, TimeFormat::Numbers, &mut text),
+                    [(_, ty)] if !self.is_wrapped => json::write(&values[0], ty, TimeFormat::Numeric, &mut text),
                     columns => {
                         let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty)).zip(values);
-                        json::write_object(fields, TimeFormat::Numbers, &mut text);
+                        json::write_object(fields, TimeFormat::Numeric, &mut text);
                     }
                 }
                 Some(text.into_bytes())
@@ -338,7 +344,7 @@ impl Layout {
         let mut reader = Reader::new(text);
         match self.format {
             Format::None => None,
-            Format::WithSchema(_) => {
+            Format::SchemaBased(_) => {
                 let mut values = vec![Value::Null; self.columns.len()];
                 self.decode_json(reader, |_| true, |at, value| values[at] = value)?;
                 self.write(&values).ok().flatten()
@@ -355,12 +361,12 @@ impl Layout {
         let mut text = String::new();
         match self.format {
             Format::None => return None,
-            Format::WithSchema(_) => return self.schemas.as_ref()?.read(bytes),
+            Format::SchemaBased(_) => return self.schemas.as_ref()?.read(bytes),
             Format::Json => text.push_str(std::str::from_utf8(bytes).ok()?),
             Format::Delimited(_) => json::write_string(std::str::from_utf8(bytes).ok()?, &mut text),
             Format::Kafka => {
                 let ty = &self.columns.first()?.1;
-                json::write(&kafka::read(bytes, ty)?, ty, TimeFormat::Numbers, &mut text);
+                json::write(&kafka::read(bytes, ty)?, ty, TimeFormat::Numeric, &mut text);
             }
         }
         Some(text)

@@ -63,7 +63,7 @@ fn has_names(ty: &Type) -> bool {
     }
 }
 
-fn quoted(text: &str) -> String {
+fn quote_json(text: &str) -> String {
     let mut quoted = String::new();
     crate::json::write_string(text, &mut quoted);
     quoted
@@ -193,7 +193,7 @@ fn scalar_type_names(ty: &Type) -> Option<(&'static str, &'static str)> {
 fn json_object(fields: &[(String, Type)]) -> Option<String> {
     let field = |(at, (name, ty)): (usize, &(String, Type))| {
         let ty = json(ty)?;
-        Some(format!("{}:{{\"connect.index\":{at},\"oneOf\":[{{\"type\":\"null\"}},{ty}]}}", quoted(name)))
+        Some(format!("{}:{{\"connect.index\":{at},\"oneOf\":[{{\"type\":\"null\"}},{ty}]}}", quote_json(name)))
     };
     let fields = fields.iter().enumerate().map(field).collect::<Option<Vec<String>>>()?.join(",");
     Some(format!("{{\"type\":\"object\",\"properties\":{{{fields}}}}}"))

@@ -55,8 +55,8 @@ impl SchemaShape {
         let parsed = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
         let mut walk = Traversal::default();
         let shape = match schema {
-            Schema::Avro(schema) => avro::shape(&parsed(schema.to_resolved_text())?, &mut walk),
-            Schema::Json(schema) => json::shape(&parsed(schema.to_json_text())?, &mut walk),
+            Schema::Avro(schema) => avro::from_avro(&parsed(schema.to_resolved_text())?, &mut walk),
+            Schema::Json(schema) => json::from_json_schema(&parsed(schema.to_json_text())?, &mut walk),
             Schema::Protobuf(schema) => {
                 let found = schema.message(message).ok_or("the schema does not define the requested message")?;
                 protobuf::record(&found, &mut walk)
@@ -72,7 +72,7 @@ impl SchemaShape {
     /// Returns the SQL column type for this shape.
     pub(crate) fn to_type(&self, case: NameCase) -> Type {
         match self {
-            SchemaShape::Scalar(inner) => inner.clone(),
+            SchemaShape::Scalar(ty) => ty.clone(),
             SchemaShape::Array(item) => Type::array(item.to_type(case)),
             SchemaShape::Map(key, value) => Type::map(key.clone(), value.to_type(case)),
             SchemaShape::Record(fields) => Type::Struct(columns(fields, case).into()),
@@ -102,8 +102,8 @@ fn decimal(precision: Option<u32>, scale: u32) -> SchemaShape {
 }
 
 /// Reads a numeric attribute, which may be quoted.
-fn numeric_attribute(inner: &serde_json::Value, name: &str) -> Option<u32> {
-    let number = inner.get(name)?;
+fn numeric_attribute(attribute: &serde_json::Value, name: &str) -> Option<u32> {
+    let number = attribute.get(name)?;
     number.as_u64().and_then(|number| u32::try_from(number).ok()).or_else(|| number.as_str()?.parse().ok())
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Function, i64_arg, str_arg};
 use crate::parser::time_unit_ms;
-use crate::time::{Pattern, convert_zone, date, epoch_days, zone};
+use crate::time::{Pattern, convert_zone, date, epoch_days, lookup_zone};
 use crate::value::Value;
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
@@ -27,7 +27,10 @@ pub(super) const ALL: &[Function] = &[
         "CONVERT_TZ",
         "TIMESTAMP, STRING, STRING -> TIMESTAMP",
         "converts a timestamp from one time zone to another",
-        |a, _| convert_zone(i64_arg(a, 0)?, &zone(str_arg(a, 1))?, &zone(str_arg(a, 2))?).map(Value::Timestamp),
+        |a, _| {
+            convert_zone(i64_arg(a, 0)?, &lookup_zone(str_arg(a, 1))?, &lookup_zone(str_arg(a, 2))?)
+                .map(Value::Timestamp)
+        },
     ),
     Function::new(
         "FORMAT_DATE",
@@ -104,7 +107,7 @@ pub(super) const ALL: &[Function] = &[
 
 fn time_zone_arg(arguments: &[Value]) -> Option<TimeZone> {
     match arguments.get(2) {
-        Some(name) => zone(name.as_str()?),
+        Some(name) => lookup_zone(name.as_str()?),
         None => Some(TimeZone::UTC),
     }
 }

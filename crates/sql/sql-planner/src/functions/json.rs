@@ -25,7 +25,7 @@ pub(super) const ALL: &[Function] = &[
             _ => Type::Double,
         };
         let mut wanted = String::new();
-        write(&a[1], &of, TimeFormat::Numbers, &mut wanted);
+        write(&a[1], &of, TimeFormat::Numeric, &mut wanted);
         Some(items(str_arg(a, 0))?.iter().any(|item| compact(item) == wanted).into())
     })
     .accepting_null(),

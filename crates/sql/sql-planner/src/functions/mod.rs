@@ -23,7 +23,7 @@ pub(crate) struct Function {
     /// Whether this is a table function: it returns an array, and each element becomes a row.
     pub(crate) is_table_function: bool,
     /// The implementation. Takes the arguments and the result type, and returns `None` for `NULL`.
-    pub(crate) run: fn(&[Value], &Type) -> Option<Value>,
+    pub(crate) eval: fn(&[Value], &Type) -> Option<Value>,
     /// Estimates the size of the result before it is allocated. 0 if it is at most a small multiple of one argument.
     pub(crate) result_bytes: fn(&[Value]) -> usize,
 }
@@ -33,7 +33,7 @@ impl Function {
         name: &'static str,
         overloads: &'static str,
         description: &'static str,
-        run: fn(&[Value], &Type) -> Option<Value>,
+        eval: fn(&[Value], &Type) -> Option<Value>,
     ) -> Function {
         Function {
             name,
@@ -41,7 +41,7 @@ impl Function {
             description,
             accepts_null: false,
             is_table_function: false,
-            run,
+            eval,
             result_bytes: |_| 0,
         }
     }

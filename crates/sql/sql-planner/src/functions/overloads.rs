@@ -10,7 +10,7 @@ use crate::types::Type;
 
 enum Pattern {
     Type(Type),
-    Any(u8),
+    TypeVar(u8),
     Array(Box<Pattern>),
     Map(Box<Pattern>, Box<Pattern>),
     Struct(Vec<(String, Pattern)>),
@@ -83,7 +83,7 @@ fn read(text: &str) -> Pattern {
         "TIME" => Type::Time,
         "TIMESTAMP" => Type::Timestamp,
         "UNIT" => Type::String,
-        ch => return Pattern::Any(ch.as_bytes()[0] - b'A'),
+        var_name => return Pattern::TypeVar(var_name.as_bytes()[0] - b'A'),
     })
 }
 
@@ -97,12 +97,12 @@ fn unify(pattern: &Pattern, argument: &Type, bindings: &mut TypeVarBindings) -> 
             Type::Double if *found == Type::Int => 3,
             _ => 2,
         }),
-        (Pattern::Array(ty), Type::Array(found)) => unify(ty, found, bindings),
+        (Pattern::Array(element), Type::Array(found)) => unify(element, found, bindings),
         (Pattern::Map(key, value), Type::Map(key_found, value_found)) => {
             Some(unify(key, key_found, bindings)? + unify(value, value_found, bindings)?)
         }
-        (Pattern::Any(ch), found) => {
-            let violates_bound = match b'A' + ch {
+        (Pattern::TypeVar(var), found) => {
+            let violates_bound = match b'A' + var {
                 b'N' => !found.is_number(),
                 b'D' => !matches!(found, Type::Decimal(..)),
                 _ => false,
@@ -110,7 +110,7 @@ fn unify(pattern: &Pattern, argument: &Type, bindings: &mut TypeVarBindings) -> 
             if violates_bound {
                 return None;
             }
-            let known = &mut bindings[usize::from(*ch)];
+            let known = &mut bindings[usize::from(*var)];
             let common = known.as_ref().map_or(Some(found.clone()), |known| known.common_supertype(found))?;
             let cost = if known.as_ref().is_some_and(|known| *known != common) { 2 } else { 1 };
             *known = Some(common);
@@ -123,7 +123,7 @@ fn unify(pattern: &Pattern, argument: &Type, bindings: &mut TypeVarBindings) -> 
 fn substitute_bindings(pattern: &Pattern, bindings: &TypeVarBindings) -> Type {
     match pattern {
         Pattern::Type(ty) => ty.clone(),
-        Pattern::Any(ch) => bindings[usize::from(*ch)].clone().unwrap_or(Type::Null),
+        Pattern::TypeVar(var) => bindings[usize::from(*var)].clone().unwrap_or(Type::Null),
         Pattern::Array(ty) => Type::array(substitute_bindings(ty, bindings)),
         Pattern::Map(key, value) => Type::map(substitute_bindings(key, bindings), substitute_bindings(value, bindings)),
         Pattern::Struct(fields) => {

@@ -146,7 +146,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new("REGEXP_REPLACE", "STRING, STRING, STRING -> STRING", "replaces every match of a pattern", |a, _| {
         with_regex(str_arg(a, 1), |regex| Some(regex.replace_all(str_arg(a, 0), str_arg(a, 2)).as_ref().into()))
     })
-    .with_result_bytes(replaced_len),
+    .with_result_bytes(max_replaced_len),
     Function::new(
         "REGEXP_SPLIT_TO_ARRAY",
         "STRING, STRING -> ARRAY<STRING>",
@@ -315,7 +315,7 @@ fn padded_len(arguments: &[Value]) -> usize {
 }
 
 /// Returns an upper bound on what `REGEXP_REPLACE` inserts. Each group reference can repeat its whole match.
-fn replaced_len(arguments: &[Value]) -> usize {
+fn max_replaced_len(arguments: &[Value]) -> usize {
     let (text, replacement) = (str_arg(arguments, 0), str_arg(arguments, 2));
     let matches = with_regex(str_arg(arguments, 1), |regex| Some(regex.find_iter(text).count())).unwrap_or(0);
     let references = if matches == 0 { 0 } else { replacement.matches('$').count() };

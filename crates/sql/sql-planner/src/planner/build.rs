@@ -37,7 +37,7 @@ enum StreamOrTable {
 
 impl StreamOrTable {
     /// Keeps the rows for which `test` is true.
-    fn filtered(self, test: Option<Expr>) -> StreamOrTable {
+    fn filter(self, test: Option<Expr>) -> StreamOrTable {
         match (self, test) {
             (StreamOrTable::Events(events), Some(test)) => {
                 StreamOrTable::Events(events.filter(move |_, row| row.as_ref().is_some_and(|row| test.is_true(&row.0))))
@@ -116,7 +116,7 @@ fn apply_table_functions(events: &Events, makers: Vec<Expr>, width: usize) -> Ev
             .map(|maker| match maker.kind {
                 crate::expr::ExprKind::Call(function, ref arguments) => {
                     let arguments: Vec<Value> = arguments.iter().map(|argument| argument.value(row)).collect();
-                    (function.run)(&arguments, &maker.ty).unwrap_or_default()
+                    (function.eval)(&arguments, &maker.ty).unwrap_or_default()
                 }
                 _ => Value::Null,
             })
@@ -156,7 +156,7 @@ impl Builder<'_> {
     }
 
     fn plan(&mut self, plan: &Plan) -> ResultRows {
-        let flow = self.build_relation(&plan.relation).filtered(plan.filter.clone());
+        let flow = self.build_relation(&plan.relation).filter(plan.filter.clone());
         let flow = match flow {
             StreamOrTable::Events(events) if !plan.rows.is_empty() => {
                 StreamOrTable::Events(apply_table_functions(&events, plan.rows.clone(), plan.relation.columns.len()))
@@ -171,7 +171,7 @@ impl Builder<'_> {
 
     /// Builds a subquery and projects its selected columns.
     fn query(&mut self, plan: &Plan) -> StreamOrTable {
-        let columns = plan.evaluated.clone();
+        let columns = plan.output_exprs.clone();
         let selected = move |row: &Row| Row(columns.iter().map(|column| column.value(&row.0)).collect());
         match (self.plan(plan), plan.windowing()) {
             (ResultRows::StreamOrTable(StreamOrTable::Events(events)), _) => {
@@ -218,7 +218,7 @@ impl Builder<'_> {
         // The topic is partitioned by key bytes that include a schema ID, while the other side of the join is
         // partitioned by the JSON key. Reselecting the key makes the streams library repartition the records before the
         // join.
-        if self.is_joining && source.keys() > 0 && matches!(source.key.format, Format::WithSchema(_)) {
+        if self.is_joining && source.keys() > 0 && matches!(source.key.format, Format::SchemaBased(_)) {
             events = events.select_key(|key, _| key.cloned());
         }
         if source.is_table {
@@ -341,7 +341,7 @@ impl Builder<'_> {
                 unreachable!("the planner rejects table-stream joins")
             }
         };
-        joined.filtered(join.extra_condition.clone().filter(|_| join.kind == JoinKind::Inner))
+        joined.filter(join.extra_condition.clone().filter(|_| join.kind == JoinKind::Inner))
     }
 
     fn group(&mut self, flow: StreamOrTable, plan: &Plan, group: &GroupByStep) -> ResultRows {
@@ -374,7 +374,7 @@ impl Builder<'_> {
                 )))
             }
             StreamOrTable::Events(events) => {
-                let groups = match group.is_keyed {
+                let groups = match group.is_keyed_by_group {
                     // Only non-windowed aggregations drop records with null values on their own.
                     true if group.window.is_some() => events.filter(|_, row| row.is_some()).group_by_key(),
                     true => events.group_by_key(),
@@ -441,7 +441,7 @@ fn results<K: MaybeWindowedKey>(states: KTable<K, Row>, plan: &Plan, group: &Gro
     let (key, calls) = (group.key.clone(), group.aggregates.clone());
     let keys = group.group_exprs.len();
     let mut used = vec![false; keys];
-    for one in plan.evaluated.iter().chain(&group.having) {
+    for one in plan.output_exprs.iter().chain(&group.having) {
         one.for_each_column(&mut |at| {
             if at < keys {
                 used[at] = true

@@ -5,10 +5,10 @@ use crate::ast::{
     Statement,
 };
 use crate::compile::{Compiler, UserDefinedTypes, suggest_name};
-use crate::error::{Result, SqlError, reject};
+use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, Schemas};
-use crate::lexer::{TokenType as TokenKind, substitute, tokens};
+use crate::lexer::{TokenType as TokenKind, substitute_variables, tokens};
 use crate::names::Name;
 use crate::parser::Parser;
 use crate::planner::plan::{Plan, plan};
@@ -99,7 +99,7 @@ pub enum StatementOutcome {
     /// Produce a record.
     Insert(InsertedRecord),
     /// Assert that this is the next record of its topic. Used only in tests.
-    Expect(InsertedRecord),
+    AssertRecord(InsertedRecord),
     /// Delete a topic.
     DeleteTopic(String),
     /// Print a topic's records.
@@ -223,7 +223,7 @@ impl Catalog {
 
     /// Returns the value of a property assigned with `SET`.
     #[must_use]
-    pub fn setting(&self, name: &str) -> Option<&str> {
+    pub fn setting_value(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str)
     }
 
@@ -240,7 +240,7 @@ impl Catalog {
 
     /// Returns a copy of this catalog with the properties and variables of `session`.
     #[must_use]
-    pub fn with_settings_of(&self, session: &Catalog) -> Catalog {
+    pub fn with_session_settings(&self, session: &Catalog) -> Catalog {
         Catalog { settings: session.settings.clone(), variables: session.variables.clone(), ..self.clone() }
     }
 
@@ -253,7 +253,7 @@ impl Catalog {
     #[must_use]
     pub fn referenced_types(&self, statement: &str) -> Vec<String> {
         let names = tokens(statement).into_iter().flatten().filter_map(|token| match token.kind {
-            TokenKind::Word(name) | TokenKind::Quoted(name) => Some(name),
+            TokenKind::Word(name) | TokenKind::QuotedIdentifier(name) => Some(name),
             _ => None,
         });
         let names: BTreeSet<String> = names.collect();
@@ -275,18 +275,18 @@ impl Catalog {
     /// # Errors
     ///
     /// Fails if a variable is undefined or the substituted values exceed the size limit.
-    pub fn substitute(&self, text: &str) -> Result<String> {
-        if text.contains("${") { substitute(text, &self.variables) } else { Ok(text.to_owned()) }
+    pub fn substitute_variables(&self, text: &str) -> Result<String> {
+        if text.contains("${") { substitute_variables(text, &self.variables) } else { Ok(text.to_owned()) }
     }
 
     fn format_defaults(&self) -> Result<FormatDefaults> {
-        let format = |name: &str| self.setting(name).map(|format| Format::from_name(0, format)).transpose();
+        let format = |name: &str| self.setting_value(name).map(|format| Format::from_name(0, format)).transpose();
         Ok(FormatDefaults {
             key: format("ksql.persistence.default.format.key")?.unwrap_or(Format::Kafka),
             value: format("ksql.persistence.default.format.value")?,
-            is_wrapped: self.setting("ksql.persistence.wrap.single.values") != Some("false"),
+            is_wrapped: self.setting_value("ksql.persistence.wrap.single.values") != Some("false"),
             registry: self.registry.clone(),
-            is_restored: self.is_restoring,
+            is_restoring: self.is_restoring,
         })
     }
 
@@ -296,10 +296,10 @@ impl Catalog {
     ///
     /// Fails if the statement is rejected, in which case the catalog is unchanged.
     pub fn execute(&mut self, text: &str) -> Result<StatementOutcome> {
-        let text = self.substitute(text)?;
+        let text = self.substitute_variables(text)?;
         let mut parser = Parser::new(&text)?;
         match parser.statement()? {
-            Some(statement) => self.run(statement, &parser.canonical_text()),
+            Some(statement) => self.execute_parsed(statement, &parser.canonical_text()),
             None => Ok(StatementOutcome::Done(String::new())),
         }
     }
@@ -318,7 +318,7 @@ impl Catalog {
     }
 
     /// Executes a parsed statement. `text` is its canonical form, from which query IDs are derived.
-    fn run(&mut self, statement: Statement, text: &str) -> Result<StatementOutcome> {
+    fn execute_parsed(&mut self, statement: Statement, text: &str) -> Result<StatementOutcome> {
         let done = |text: String| Ok(StatementOutcome::Done(text));
         match statement {
             Statement::CreateSource(create, columns) => self.create_source(&create, &columns),
@@ -333,7 +333,7 @@ impl Catalog {
             Statement::Alter { name, is_table, columns } => self.alter(&name, is_table, &columns),
             Statement::CreateType { name, if_not_exists, ty } => {
                 if self.types.contains_key(&name.text) && !if_not_exists {
-                    return reject(
+                    return error_at(
                         name.position,
                         format!("a type named {} already exists; DROP TYPE {0} first", name.text),
                     );
@@ -344,7 +344,7 @@ impl Catalog {
                 done(format!("type {} is defined", name.text))
             }
             Statement::DropType { name, if_exists } => match self.types.remove(&name.text) {
-                None if !if_exists => reject(name.position, format!("type {} does not exist", name.text)),
+                None if !if_exists => error_at(name.position, format!("type {} does not exist", name.text)),
                 _ => done(format!("type {} was dropped", name.text)),
             },
             Statement::Set(name, value) => {
@@ -363,12 +363,12 @@ impl Catalog {
                 self.variables.retain(|known, _| !known.eq_ignore_ascii_case(&name));
                 done(format!("{name} is not defined"))
             }
-            Statement::Show { object_type: action } => self.show(&action),
+            Statement::Show { object_type: object_type } => self.show(&object_type),
             Statement::Describe { name, is_function } => self.describe(&name, is_function),
             Statement::Explain(statement) => self.explain(*statement, text),
             Statement::ExplainQuery(query) => Ok(StatementOutcome::ExplainQuery(query.text)),
-            Statement::QueryControl(action, query) => {
-                Ok(StatementOutcome::ControlQuery { action, query: query.map(|query| query.text) })
+            Statement::QueryControl(object_type, query) => {
+                Ok(StatementOutcome::ControlQuery { action: object_type, query: query.map(|query| query.text) })
             }
             Statement::Select(select) if select.from.name.text.is_empty() => self.row(&select),
             Statement::Select(select) => {
@@ -386,7 +386,7 @@ impl Catalog {
         let (mut columns, mut row) = (Vec::new(), Vec::new());
         for (at, item) in &select.items {
             let Item::Value(written, name) = item else {
-                return reject(*at, "missing FROM clause; specify a stream, table or topic");
+                return error_at(*at, "missing FROM clause; specify a stream, table or topic");
             };
             let value = Compiler::new(&[], &self.types, self.clock).compile(written)?;
             let name = name.as_ref().map_or_else(|| format!("KSQL_COL_{}", columns.len()), |name| name.text.clone());
@@ -398,7 +398,7 @@ impl Catalog {
 
     fn lookup_source(&self, name: &Name) -> Result<&Arc<Source>> {
         if name.text.is_empty() {
-            return reject(name.position, "missing FROM clause; specify a stream, table or topic");
+            return error_at(name.position, "missing FROM clause; specify a stream, table or topic");
         }
         match self.sources.get(&name.text) {
             Some(source) => Ok(source),
@@ -418,7 +418,7 @@ impl Catalog {
 
     fn create_source(&mut self, create: &Create, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
         let created = self::create(create, columns, &self.types, self.format_defaults()?)?;
-        if self.keeps_existing(create)? {
+        if self.should_keep_existing(create)? {
             return Ok(StatementOutcome::Done(format!("{} already exists", created.name)));
         }
         self.register(create, created).map(StatementOutcome::Declared)
@@ -426,13 +426,13 @@ impl Catalog {
 
     /// Returns whether `IF NOT EXISTS` keeps an existing stream or table. Fails on a name conflict without
     /// `OR REPLACE`.
-    fn keeps_existing(&self, create: &Create) -> Result<bool> {
+    fn should_keep_existing(&self, create: &Create) -> Result<bool> {
         let name = &create.name;
         match self.sources.get(&name.text) {
             None => Ok(false),
             Some(_) if create.if_not_exists => Ok(true),
             Some(_) if create.or_replace => Ok(false),
-            Some(_) => reject(
+            Some(_) => error_at(
                 name.position,
                 format!("{0} already exists; use CREATE OR REPLACE, or DROP {0} first", name.text),
             ),
@@ -466,10 +466,10 @@ impl Catalog {
         };
         if source.is_table != is_table {
             let kind = if source.is_table { "TABLE" } else { "STREAM" };
-            return reject(name.position, format!("{0} is a {kind}; use DROP {kind} {0}", name.text));
+            return error_at(name.position, format!("{0} is a {kind}; use DROP {kind} {0}", name.text));
         }
         if delete_topic && source.is_read_only {
-            return reject(
+            return error_at(
                 name.position,
                 format!("cannot delete the topic of {}: a SOURCE does not own its topic", name.text),
             );
@@ -486,7 +486,7 @@ impl Catalog {
     fn alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
         let source = self.lookup_source(name)?.clone();
         if source.is_table != is_table || source.is_read_only {
-            return reject(
+            return error_at(
                 name.position,
                 format!("cannot alter {}: it is a SOURCE, or STREAM/TABLE does not match its type", name.text),
             );
@@ -494,7 +494,7 @@ impl Catalog {
         let mut altered = (*source).clone();
         for column in resolve_columns(columns, is_table, &self.types)? {
             if column.role != Role::Value || altered.columns.iter().any(|known| known.name == column.name) {
-                return reject(name.position, format!("only new value columns can be added to {}", name.text));
+                return error_at(name.position, format!("only new value columns can be added to {}", name.text));
             }
             altered.columns.push(column);
         }
@@ -533,7 +533,7 @@ impl Catalog {
     /// Plans a single-column subquery and returns it with its column type.
     fn value(&self, at: usize, query: &Select) -> Result<(TransientQuery, Type)> {
         if query.emit.is_some() {
-            return reject(at, "EMIT is not allowed in this subquery: it must finish before the outer query starts");
+            return error_at(at, "EMIT is not allowed in this subquery: it must finish before the outer query starts");
         }
         let transient = self.plan_transient(query)?;
         match &transient.columns[..] {
@@ -541,7 +541,7 @@ impl Catalog {
                 let ty = ty.clone();
                 Ok((transient, ty))
             }
-            columns => reject(at, format!("the subquery returns {} columns; expected one", columns.len())),
+            columns => error_at(at, format!("the subquery returns {} columns; expected one", columns.len())),
         }
     }
 
@@ -549,11 +549,11 @@ impl Catalog {
     pub(crate) fn plan_resolved(&self, select: &Select) -> Result<TransientQuery> {
         let mut plan = self.plan(select, false)?;
         if let Some(one) = select.partition_by.first() {
-            return reject(one.pos, "PARTITION BY applies only to queries that write to a topic; remove it");
+            return error_at(one.pos, "PARTITION BY applies only to queries that write to a topic; remove it");
         }
         let is_push = select.emit.is_some();
         if is_push && let Some((by, _)) = select.order_by.first() {
-            return reject(by.pos, "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY");
+            return error_at(by.pos, "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY");
         }
         let columns = plan.columns.iter().map(|column| (column.name.clone(), column.value.ty.clone())).collect();
         let is_window = |value: &Expr| {
@@ -579,7 +579,7 @@ impl Catalog {
     fn execute_assert(&self, assert: Assert) -> Result<StatementOutcome> {
         match assert {
             Assert::Values { name, columns, values } => {
-                self.build_insert_record(&name, &columns, &values).map(StatementOutcome::Expect)
+                self.build_insert_record(&name, &columns, &values).map(StatementOutcome::AssertRecord)
             }
             Assert::Topic { name } => {
                 Err(SqlError::unsupported(name.position, "ASSERT TOPIC is not supported yet; use SHOW TOPICS"))
@@ -592,7 +592,7 @@ impl Catalog {
                 let is_same =
                     source.columns.iter().map(|column| (&column.name, &column.data_type, &column.role)).eq(expected);
                 if source.is_table != is_table || !is_same {
-                    return reject(name.position, format!("{} has {}", name.text, source.schema()));
+                    return error_at(name.position, format!("{} has {}", name.text, source.schema()));
                 }
                 Ok(StatementOutcome::Done(format!("{} matches the assertion", name.text)))
             }
@@ -614,7 +614,7 @@ impl SourceResolver for Catalog {
     }
 
     fn limit(&self, aggregate: &str) -> Option<usize> {
-        self.setting(&format!("ksql.functions.{}.limit", aggregate.to_lowercase()))?.parse().ok()
+        self.setting_value(&format!("ksql.functions.{}.limit", aggregate.to_lowercase()))?.parse().ok()
     }
 }
 
@@ -622,16 +622,16 @@ impl SourceResolver for Catalog {
 fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
     let name = &created.name;
     if old.is_read_only || created.is_read_only {
-        return reject(at, format!("{name} is a SOURCE; DROP {name} first"));
+        return error_at(at, format!("{name} is a SOURCE; DROP {name} first"));
     }
     if old.is_table != created.is_table {
-        return reject(at, format!("cannot replace a stream with a table or vice versa; DROP {name} first"));
+        return error_at(at, format!("cannot replace a stream with a table or vice versa; DROP {name} first"));
     }
     if old.key != created.key || old.value.format != created.value.format || old.topic != created.topic {
-        return reject(at, format!("cannot change the topic, key or value format of {name}; DROP {name} first"));
+        return error_at(at, format!("cannot change the topic, key or value format of {name}; DROP {name} first"));
     }
     if !created.value.columns.starts_with(&old.value.columns) {
-        return reject(at, format!("replacing {name} can only append columns; its schema is {}", old.schema()));
+        return error_at(at, format!("replacing {name} can only append columns; its schema is {}", old.schema()));
     }
     Ok(())
 }

@@ -47,7 +47,7 @@ pub struct Local {
     task_by_topic: Vec<Option<usize>>,
     globals: GlobalStores,
     in_transit: VecDeque<InTransitRecord>,
-    uncommitted: u32,
+    uncommitted_count: u32,
 }
 
 /// Number of records between state store commits.
@@ -74,7 +74,7 @@ impl Local {
         }
         let globals = GlobalStores::new(&topology, open);
         let (query, in_transit) = (query.clone(), VecDeque::new());
-        Ok(Local { query, topology, tasks, task_by_topic, globals, in_transit, uncommitted: 0 })
+        Ok(Local { query, topology, tasks, task_by_topic, globals, in_transit, uncommitted_count: 0 })
     }
 
     /// Returns the index of a topic, for [`Local::process_event`].
@@ -99,8 +99,8 @@ impl Local {
         // Records in Kafka's oldest message format have no timestamp.
         let timestamp = Timestamp(event.timestamp.max(0));
         self.process(topic, InputRecord { offset, timestamp, key, value, headers }, found)?;
-        self.uncommitted += 1;
-        if self.uncommitted == COMMIT_INTERVAL_RECORDS {
+        self.uncommitted_count += 1;
+        if self.uncommitted_count == COMMIT_INTERVAL_RECORDS {
             self.commit();
         }
         self.process_in_transit(found)
@@ -154,7 +154,7 @@ impl Local {
     }
 
     fn commit(&mut self) {
-        self.uncommitted = 0;
+        self.uncommitted_count = 0;
         self.tasks.iter_mut().for_each(|task| task.commit(|_| Offset(0)));
     }
 

@@ -3,7 +3,7 @@
 use crate::aggregates::AggregateCall;
 use crate::ast::{Emit, Expression, ExpressionKind as Written, FromClause, Item, Select, Window, WindowKind};
 use crate::compile::{CallResolver, Column, ColumnRole, Compiler, UserDefinedTypes};
-use crate::error::{Result, SqlError, reject};
+use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr, ExprKind};
 use crate::formats::{Format, Layout};
 use crate::planner::reader::KeyRowDecoder;
@@ -34,7 +34,7 @@ pub(crate) struct Plan {
     pub(crate) order_by: Vec<(Expr, bool)>,
     pub(crate) limit: Option<usize>,
     /// The expressions evaluated for each result. Excludes those already in the key.
-    pub(crate) evaluated: Vec<Expr>,
+    pub(crate) output_exprs: Vec<Expr>,
     /// Number of records skipped because they are not in their topic's format.
     pub(crate) skipped_records: Arc<AtomicU64>,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Plan {
 pub(crate) struct GroupByStep {
     pub(crate) group_exprs: Vec<Expr>,
     /// Whether the records are already keyed by the grouping expressions.
-    pub(crate) is_keyed: bool,
+    pub(crate) is_keyed_by_group: bool,
     /// Whether rows with a `NULL` grouping column are kept. `DISTINCT` keeps them; `GROUP BY` drops them.
     pub(crate) keeps_nulls: bool,
     pub(crate) key: Layout,
@@ -84,7 +84,7 @@ impl Plan {
     /// Returns the layout of result keys inside the topology, before they are written to a topic.
     pub(crate) fn result_key(&self) -> &Layout {
         match &self.group {
-            Some(group) if !group.is_keyed => &group.key,
+            Some(group) if !group.is_keyed_by_group => &group.key,
             _ => &self.relation.key,
         }
     }
@@ -120,7 +120,7 @@ pub(crate) fn plan(sources: &dyn SourceResolver, select: &Select, is_persistent:
         order_by: std::mem::take(&mut inner.order_by),
         emit: inner.emit.take(),
         limit: inner.limit.take(),
-        ..Select::new(select.pos, vec![(select.pos, Item::All)], FromClause::source(select.from.name.clone()))
+        ..Select::new(select.pos, vec![(select.pos, Item::Wildcard)], FromClause::source(select.from.name.clone()))
     };
     plan_select(Relation::plan_distinct(sources, inner)?, sources, &outer, is_persistent)
 }
@@ -142,10 +142,10 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
         return plan_grouped(sources, select, relation, filter, items, is_persistent);
     }
     if let Some(window) = &select.window {
-        return reject(window.pos, "WINDOW requires GROUP BY");
+        return error_at(window.pos, "WINDOW requires GROUP BY");
     }
     if select.emit == Some(Emit::Final) {
-        return reject(select.pos, "EMIT FINAL waits for windows to close, so it requires WINDOW .. and GROUP BY");
+        return error_at(select.pos, "EMIT FINAL waits for windows to close, so it requires WINDOW .. and GROUP BY");
     }
     let mut makers = TableFunctionCalls { width: relation.columns.len(), calls: Vec::new() };
     let items = SelectList(items.0, items.1, items.2, partition.clone().unwrap_or_default());
@@ -153,7 +153,7 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
     if let Some((first, _)) = makers.calls.first()
         && relation.is_table
     {
-        return Err(SqlError::streams_only_error(*first, "a table function"));
+        return Err(SqlError::stream_only(*first, "a table function"));
     }
     let mut order_by = Vec::new();
     for (by, descends) in &select.order_by {
@@ -180,7 +180,7 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
         keys,
         order_by,
         limit: select.limit,
-        evaluated: Vec::new(),
+        output_exprs: Vec::new(),
         skipped_records: Arc::default(),
     })
 }
@@ -188,7 +188,7 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
 fn is_grouped(select: &Select) -> bool {
     let has_calls = select.items.iter().any(|(_, item)| match item {
         Item::Value(value, _) | Item::Fields(value) => has_aggregate(value),
-        Item::All | Item::QualifiedWildcard(_) => false,
+        Item::Wildcard | Item::QualifiedWildcard(_) => false,
     });
     has_calls || select.having.is_some() || select.distinct || !select.group_by.is_empty()
 }
@@ -207,7 +207,7 @@ fn resolve_order_by(columns: &[ResultColumn], by: &Expression) -> Result<Option<
 fn position_to_index(at: usize, number: i32, count: usize) -> Result<usize> {
     let index = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
     index.filter(|index| *index < count).map_or_else(
-        || reject(at, format!("column position {number} is out of range; the number of columns is {count}")),
+        || error_at(at, format!("column position {number} is out of range; the number of columns is {count}")),
         Ok,
     )
 }
@@ -216,7 +216,7 @@ fn position_to_index(at: usize, number: i32, count: usize) -> Result<usize> {
 fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) -> Result<Option<Vec<Expr>>> {
     let Some(first) = select.partition_by.first() else { return Ok(None) };
     if relation.is_table {
-        return reject(first.pos, "cannot change the key of a table; use GROUP BY to derive a new table");
+        return error_at(first.pos, "cannot change the key of a table; use GROUP BY to derive a new table");
     }
     if let [Expression { kind: Written::Null, .. }] = &select.partition_by[..] {
         return Ok(Some(Vec::new()));
@@ -225,7 +225,10 @@ fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) 
     for one in &select.partition_by {
         let found = compiler.compile(one)?;
         if found.ty == Type::Null {
-            return reject(one.pos, "PARTITION BY NULL removes the key and cannot be combined with other expressions");
+            return error_at(
+                one.pos,
+                "PARTITION BY NULL removes the key and cannot be combined with other expressions",
+            );
         }
         by.push(found);
     }
@@ -249,17 +252,17 @@ impl WildcardContext<'_> {
         let mut named = Vec::new();
         for (at, item) in items {
             match item {
-                Item::All => self.expand_wildcard(*at, None, &mut named),
+                Item::Wildcard => self.expand_wildcard(*at, None, &mut named),
                 Item::QualifiedWildcard(table) => {
                     if !self.relation.columns.iter().any(|column| column.table == table.text) {
-                        return reject(table.position, format!("source {} is not in this query", table.text));
+                        return error_at(table.position, format!("source {} is not in this query", table.text));
                     }
                     self.expand_wildcard(*at, Some(&table.text), &mut named);
                 }
                 Item::Fields(value) => {
                     let compiled = Compiler::new(&self.relation.columns, self.types, self.clock).compile(value)?.ty;
                     let Type::Struct(fields) = &compiled else {
-                        return reject(value.pos, format!("->* requires a STRUCT, not {compiled}"));
+                        return error_at(value.pos, format!("->* requires a STRUCT, not {compiled}"));
                     };
                     for (name, _) in fields.iter() {
                         let kind = Written::Field(Box::new(value.clone()), name.clone());
@@ -268,7 +271,7 @@ impl WildcardContext<'_> {
                 }
                 Item::Value(value, Some(name)) => {
                     if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
-                        return reject(
+                        return error_at(
                             name.position,
                             format!("{} is a reserved pseudocolumn name; use another name", name.text),
                         );
@@ -359,7 +362,7 @@ impl SelectList {
             compiler.call_resolver = Some(&mut *calls);
             let value = compiler.compile(written)?;
             if value.ty == Type::Null {
-                return reject(written.pos, "cannot infer the type of NULL; cast it, as in CAST(NULL AS STRING)");
+                return error_at(written.pos, "cannot infer the type of NULL; cast it, as in CAST(NULL AS STRING)");
             }
             let is_used = |name: &str| {
                 columns.iter().any(|column| column.name == name) || selected.iter().any(|column| column.name == name)
@@ -379,13 +382,13 @@ impl SelectList {
                 },
             };
             if is_persistent && PSEUDO_COLUMNS.contains(&name.as_str()) && !is_key(&value) {
-                return reject(
+                return error_at(
                     written.pos,
                     format!("{name} is a reserved pseudocolumn name; add an alias: {name} AS t"),
                 );
             }
             if selected.iter().any(|known| known.name == name) {
-                return reject(*at, format!("duplicate column name {name}; add an alias: .. AS {name}_2"));
+                return error_at(*at, format!("duplicate column name {name}; add an alias: .. AS {name}_2"));
             }
             selected.push(ResultColumn { pos: *at, name, value });
         }
@@ -419,41 +422,41 @@ impl Plan {
     pub(crate) fn selected_keys(&self, at: usize) -> Result<Vec<usize>> {
         let mut found = Vec::new();
         for key_exprs in &self.keys {
-            let shows = |index: &Expr| {
-                let mut columns = self.columns.iter().enumerate().filter(|(_, column)| column.value == *index);
+            let shows = |expr: &Expr| {
+                let mut columns = self.columns.iter().enumerate().filter(|(_, column)| column.value == *expr);
                 columns.next().map(|(first, _)| (first, columns.next()))
             };
             match key_exprs.iter().find_map(shows) {
                 Some((one, None)) => found.push(one),
                 Some((one, Some((_, other)))) => {
                     let (one, name) = (&self.columns[one].name, &other.name);
-                    return reject(
+                    return error_at(
                         other.pos,
                         format!("{name} selects the key {one} a second time; use AS_VALUE({one}) AS {name}"),
                     );
                 }
                 None if key_exprs.is_empty() => {
-                    return reject(
+                    return error_at(
                         at,
                         "the key must be selected: add it to the select lists of both the subquery and this query",
                     );
                 }
                 None => {
-                    let name = |index: &Expr| self.column_name(index);
+                    let name = |expr: &Expr| self.column_name(expr);
                     let names: Vec<String> = key_exprs.iter().map(name).collect();
-                    return reject(at, format!("the select list must include the key: add {}", names.join(" or ")));
+                    return error_at(at, format!("the select list must include the key: add {}", names.join(" or ")));
                 }
             }
         }
         Ok(found)
     }
 
-    fn column_name(&self, index: &Expr) -> String {
-        let index = match (&self.group, &index.kind) {
-            (Some(group), ExprKind::Column(at)) => group.group_exprs.get(*at).unwrap_or(index),
-            _ => index,
+    fn column_name(&self, expr: &Expr) -> String {
+        let expr = match (&self.group, &expr.kind) {
+            (Some(group), ExprKind::Column(at)) => group.group_exprs.get(*at).unwrap_or(expr),
+            _ => expr,
         };
-        match index.kind {
+        match expr.kind {
             ExprKind::Column(at) => match &self.relation.columns[at] {
                 Column { table, name, .. }
                     if !table.is_empty() && self.keys.iter().any(|key_exprs| key_exprs.len() > 1) =>
@@ -480,7 +483,7 @@ impl Plan {
         };
         self.filter.iter().chain(&self.rows).chain(self.partition.iter().flatten()).for_each(&mut mark_used);
         match &self.group {
-            Some(group) if group.is_keyed => {
+            Some(group) if group.is_keyed_by_group => {
                 group.aggregates.iter().flat_map(|call| &call.arguments).for_each(&mut mark_used)
             }
             Some(group) => {
@@ -493,7 +496,7 @@ impl Plan {
             None => evaluated.iter().for_each(&mut mark_used),
         }
         self.relation.mark_used_columns(&used);
-        self.evaluated = evaluated;
+        self.output_exprs = evaluated;
     }
 }
 

@@ -343,7 +343,7 @@ impl TransientQuery {
     /// Fails if the streams library rejects the topology.
     pub fn topology(&self) -> Result<Arc<Topology>, Invalid> {
         Topology::build("answer", |builder| {
-            let columns = self.plan.evaluated.clone();
+            let columns = self.plan.output_exprs.clone();
             let keys = self.deleted();
             build(
                 builder,
@@ -472,7 +472,7 @@ mod tests {
         }
     }
 
-    fn planned(query: &str) -> StatementOutcome {
+    fn plan_query(query: &str) -> StatementOutcome {
         let mut catalog = Catalog::new(|| 0);
         for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
             let with = format!("KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON'");
@@ -487,7 +487,7 @@ mod tests {
     #[test]
     fn subquery_and_union_state_layouts_are_stable() {
         let layout = |query: &str| {
-            let StatementOutcome::Persistent(planned) = planned(query) else {
+            let StatementOutcome::Persistent(planned) = plan_query(query) else {
                 panic!("{query} should be a persistent query")
             };
             format!("{query}\n{}\n", planned.state_layout().expect("the topology should build"))
@@ -509,7 +509,7 @@ mod tests {
     #[test]
     fn join_and_subquery_tables_are_lookup_only() {
         for rest in ["JOIN t ON s.k = t.k", "WHERE n IN (SELECT n FROM t)"] {
-            let StatementOutcome::Transient(transient) = planned(&format!("SELECT s.n FROM s {rest} EMIT CHANGES"))
+            let StatementOutcome::Transient(transient) = plan_query(&format!("SELECT s.n FROM s {rest} EMIT CHANGES"))
             else {
                 panic!("{rest} should be a transient query")
             };

@@ -45,7 +45,7 @@ pub(crate) struct Reader {
     uses_key: bool,
     uses_value: bool,
     /// Whether any column is used. If not, rows are only counted and are left empty.
-    uses_row: bool,
+    uses_any_column: bool,
     /// Row index of the timestamp column.
     time: Option<usize>,
     /// Whether keys are reserialized in canonical form, because equal keys may arrive as different bytes.
@@ -66,13 +66,13 @@ impl Reader {
         let rewrites_key = match source.key.format {
             Format::Delimited(_) => true,
             Format::Json => source.is_table || keys != 1 || source.key.columns.iter().any(|(_, ty)| is_nested(ty)),
-            Format::WithSchema(_) => true,
+            Format::SchemaBased(_) => true,
             Format::Kafka | Format::None => false,
         };
         Reader {
             uses_key: used_columns[..keys].contains(&true) || rewrites_key,
             uses_value: values.iter().any(|at| used_columns[*at]),
-            uses_row: used_columns.contains(&true) || rewrites_key,
+            uses_any_column: used_columns.contains(&true) || rewrites_key,
             rewrites_key,
             canonical_key_layout: source.key.internal_key_layout(),
             used_columns,
@@ -91,7 +91,7 @@ impl Reader {
     /// Decodes a record into its key bytes, row and timestamp. Returns `None` if it is not in the source's format.
     pub(crate) fn read(&self, raw: &RawEvent<'_>) -> Option<(Option<Key>, Option<Row>, Timestamp)> {
         let source = &*self.source;
-        let mut row = if self.uses_row { empty_row(self.used_columns.len()) } else { Vec::new() };
+        let mut row = if self.uses_any_column { empty_row(self.used_columns.len()) } else { Vec::new() };
         let mut key = raw.key.filter(|_| source.keys() > 0).map(<[u8]>::to_vec);
         let mut window = None;
         if let Some(bytes) = raw.key.filter(|_| source.keys() > 0) {
@@ -125,7 +125,7 @@ impl Reader {
             }
             _ => raw.timestamp,
         };
-        if raw.value.is_none() || !self.uses_row {
+        if raw.value.is_none() || !self.uses_any_column {
             return Some((key, raw.value.map(|_| Row(row)), timestamp));
         }
         let pseudo = source.columns.len();

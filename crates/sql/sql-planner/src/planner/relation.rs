@@ -2,7 +2,7 @@
 
 use crate::ast::{FromClause, Join, JoinKind, Within};
 use crate::compile::{Column, ColumnRole, UserDefinedTypes};
-use crate::error::{Result, SqlError, reject};
+use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Layout};
 use crate::planner::plan::Plan;
@@ -104,7 +104,7 @@ impl Relation {
     fn latest_windows(self, at: usize) -> Result<Relation> {
         if !self.is_table || self.window.is_none() {
             let hint = "it returns the newest window of each key; remove it";
-            return reject(at, format!("LATEST requires a windowed table: {hint}"));
+            return error_at(at, format!("LATEST requires a windowed table: {hint}"));
         }
         let (columns, keys) = (self.columns.clone(), self.keys.clone());
         let (key, first_source) = (self.key.clone(), self.first_source.clone());
@@ -133,14 +133,14 @@ impl Relation {
             let source = sources.source(from)?;
             let alias = from.alias.as_ref().unwrap_or(&from.name);
             let relation = Relation::from_source(source, &alias.text);
-            if from.is_latest { relation.latest_windows(from.name.position) } else { Ok(relation) }
+            if from.latest_window_only { relation.latest_windows(from.name.position) } else { Ok(relation) }
         };
         let mut relation = one(from)?;
         for join in joins {
             let right = one(&join.source)?;
             let alias = &right.columns[0].table;
             if relation.columns.iter().any(|column| column.table == *alias) {
-                return reject(
+                return error_at(
                     join.source.name.position,
                     format!("duplicate source name {alias}; add an alias: JOIN {alias} b"),
                 );
@@ -204,7 +204,7 @@ impl Relation {
     fn strategy(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<JoinStrategy> {
         if let Some(within) = &join.within {
             if self.is_table || right.is_table {
-                return reject(
+                return error_at(
                     join.pos,
                     "WITHIN applies only to stream-stream joins; a table join uses the current row, so remove it",
                 );
@@ -213,13 +213,13 @@ impl Relation {
         }
         let (name, other) = (&self.columns[0].table, &right.columns[0].table);
         match (self.is_table, right.is_table) {
-            (false, false) => reject(
+            (false, false) => error_at(
                 join.pos,
                 format!(
                     "a stream-stream join of {name} and {other} requires a time window: JOIN {other} WITHIN 1 HOUR ON .."
                 ),
             ),
-            (true, false) => reject(
+            (true, false) => error_at(
                 join.pos,
                 format!("the stream must be on the left of a stream-table join; use FROM {other} JOIN {name}"),
             ),
@@ -227,26 +227,27 @@ impl Relation {
                 let keys: Vec<&str> = right.key.columns.iter().map(|(name, _)| name.as_str()).collect();
                 let has_same_windows = self.window == right.window && self.is_keyed_by(&on[0]);
                 if right.window.is_some() && !has_same_windows {
-                    return reject(
+                    return error_at(
                         join.pos,
                         format!("{other} has one row per window; use JOIN LATEST({other}) to get the newest one"),
                     );
                 }
                 if !right.is_keyed_by(&on[1]) {
                     let keys = keys.join(", ");
-                    return reject(join.pos, format!("a join with {other} must use its full key: {keys}"));
+                    return error_at(join.pos, format!("a join with {other} must use its full key: {keys}"));
                 }
                 match (is_table, join.kind) {
-                    (false, JoinKind::Full | JoinKind::Right) => {
-                        reject(join.pos, "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN")
-                    }
+                    (false, JoinKind::Full | JoinKind::Right) => error_at(
+                        join.pos,
+                        "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN",
+                    ),
                     (false, _) => Ok(JoinStrategy::StreamTable),
                     // A windowed left side needs a foreign-key join, because every window of a key matches the same
                     // row.
                     (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => {
                         Ok(JoinStrategy::TableTable)
                     }
-                    (true, JoinKind::Full | JoinKind::Right) => reject(
+                    (true, JoinKind::Full | JoinKind::Right) => error_at(
                         join.pos,
                         format!("unmatched rows of {other} have no key in {name}; use JOIN or LEFT JOIN"),
                     ),
@@ -443,7 +444,7 @@ impl Relation {
 fn check_extra_condition(join: &Join, strategy: &JoinStrategy) -> Result<()> {
     match (strategy, join.kind) {
         (JoinStrategy::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {
-            reject(join.pos, "this outer join supports only equality conditions; move the others to WHERE")
+            error_at(join.pos, "this outer join supports only equality conditions; move the others to WHERE")
         }
         _ => Ok(()),
     }
@@ -451,7 +452,7 @@ fn check_extra_condition(join: &Join, strategy: &JoinStrategy) -> Result<()> {
 
 impl SqlError {
     /// Creates the error for a stream-only operation applied to a table.
-    pub(crate) fn streams_only_error(at: usize, operation: &str) -> SqlError {
+    pub(crate) fn stream_only(at: usize, operation: &str) -> SqlError {
         SqlError::new(at, format!("{operation} requires a stream, not a table"))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{DeclaredColumn, PSEUDO_COLUMNS, WithOptions};
 use crate::ast::Role;
-use crate::error::{Result, SqlError, reject};
+use crate::error::{Result, SqlError, error_at};
 use crate::formats::{
     Codec, Field, Format, KeyOrValue, Layout, NameCase, PROTOBUF, PROTOBUF_NOSR, Registry, SchemaOptions, SchemaShape,
     field_index, is_name,
@@ -20,14 +20,14 @@ impl WithOptions {
             [(id, format.needs_registry()), (full_name, is_protobuf || name == "AVRO"), (nulls, is_protobuf)]
         {
             if !applies && self.text(option).is_some() {
-                return reject(
+                return error_at(
                     self.position_of(option),
                     format!("{option} does not apply to format {name}; remove it"),
                 );
             }
         }
         if self.text(full_name).is_some_and(|name| !name.split('.').all(|part| !part.is_empty() && is_name(part))) {
-            return reject(
+            return error_at(
                 self.position_of(full_name),
                 format!("{full_name} must be a name such as 'com.example.Order'"),
             );
@@ -35,7 +35,7 @@ impl WithOptions {
         let uses_wrapper_types = match self.text(nulls).map(str::to_uppercase).as_deref() {
             None | Some("OPTIONAL") => false,
             Some("WRAPPER") => true,
-            Some(_) => return reject(self.position_of(nulls), format!("{nulls} must be 'OPTIONAL' or 'WRAPPER'")),
+            Some(_) => return error_at(self.position_of(nulls), format!("{nulls} must be 'OPTIONAL' or 'WRAPPER'")),
         };
         Ok(SchemaOptions {
             id: self.number(id)?,
@@ -62,7 +62,7 @@ impl Subject<'_> {
         if columns.iter().any(|column| column.role == role) {
             let reason =
                 format!("the schema of {option} already defines these columns; remove either {option} or the columns");
-            return if has_id { reject(self.id_option_pos(), reason) } else { Ok(()) };
+            return if has_id { error_at(self.id_option_pos(), reason) } else { Ok(()) };
         }
         let Some(codec) = self.codec()? else { return Ok(()) };
         // ksqlDB preserves the case of field names if the schema is selected by ID.
@@ -73,7 +73,7 @@ impl Subject<'_> {
                 (true, _) => columns.push(DeclaredColumn { name, data_type, role: role.clone() }),
                 (false, KeyOrValue::Key) => {
                     let fix = "declare the key columns with KEY or PRIMARY KEY";
-                    return reject(
+                    return error_at(
                         self.id_option_pos(),
                         format!("column {name} of the key schema conflicts with an existing column; {fix}"),
                     );
@@ -97,7 +97,7 @@ impl Subject<'_> {
             (_, Type::Struct(fields)) => Ok(fields.to_vec()),
             (_, ty) => {
                 let fix = "set WRAP_SINGLE_VALUE = false to read it as the column ROWVAL";
-                reject(
+                error_at(
                     self.id_option_pos(),
                     format!("the values of {} are {ty}, which has no fields; {fix}", self.topic),
                 )
@@ -118,7 +118,7 @@ impl Subject<'_> {
         }
         let expected = codec.shape.to_type(NameCase::Exact);
         let fix = "select the fields of the schema, with its names and types";
-        reject(
+        error_at(
             self.id_option_pos(),
             format!("the schema of {option} has {expected}, but the query produces {written}; {fix}"),
         )
@@ -136,7 +136,7 @@ impl Subject<'_> {
         match found.as_ref().map(|codec| codec.format()).filter(|found| *found != self.format.name()) {
             Some(found) => {
                 let option = format!("{}_FORMAT", self.side.name().to_uppercase());
-                reject(
+                error_at(
                     self.id_option_pos(),
                     format!("the schema of {subject} has format {found}; set {option} = '{found}'"),
                 )

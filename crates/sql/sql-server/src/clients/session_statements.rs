@@ -159,7 +159,7 @@ impl<'a> StatementWords<'a> {
             "time zone" => "timezone",
             other => other,
         };
-        let value = pgwire::setting(name)?;
+        let value = pgwire::setting_value(name)?;
         let setting = match name {
             "timezone" => "TimeZone",
             "datestyle" => "DateStyle",

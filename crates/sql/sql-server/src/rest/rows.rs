@@ -19,7 +19,7 @@ pub(super) enum RowOutputFormat {
     /// A single JSON array of row arrays.
     Array,
     /// An array of objects (`/query`).
-    Objects,
+    ObjectArray,
 }
 
 type QueryStartSender = oneshot::Sender<Result<(), Error>>;
@@ -48,7 +48,7 @@ impl Rows {
             RowOutputFormat::Lines | RowOutputFormat::Array => {
                 json!({ "queryId": id, "columnNames": names, "columnTypes": types })
             }
-            RowOutputFormat::Objects => {
+            RowOutputFormat::ObjectArray => {
                 json!({ "header": { "queryId": id.unwrap_or("query"), "schema": schema.join(", ") } })
             }
         };
@@ -83,7 +83,7 @@ impl Rows {
         let cells = cells.join(",");
         match self.output_format {
             RowOutputFormat::Lines | RowOutputFormat::Array => self.next(&format!("[{cells}]")),
-            RowOutputFormat::Objects => self.next(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
+            RowOutputFormat::ObjectArray => self.next(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
         }
     }
 
@@ -108,13 +108,13 @@ impl Rows {
                 }
                 let error_json =
                     json!({ "@type": "generic_error", "error_code": FAILED, "message": error.to_string() });
-                Some(if self.output_format == RowOutputFormat::Objects {
+                Some(if self.output_format == RowOutputFormat::ObjectArray {
                     json!({ "errorMessage": error_json })
                 } else {
                     error_json
                 })
             }
-            Ok(()) if limit_reached && self.output_format == RowOutputFormat::Objects => {
+            Ok(()) if limit_reached && self.output_format == RowOutputFormat::ObjectArray => {
                 Some(json!({ "finalMessage": "Limit Reached" }))
             }
             Ok(()) => None,

@@ -48,9 +48,9 @@ impl CommandTopic {
         number: i64,
     ) -> Result<PlannedChange, Failed> {
         let (client, permissions) = (self.log.client(), request.permissions.as_ref());
-        let mut catalog = stored.catalog.with_settings_of(&request.session);
+        let mut catalog = stored.catalog.with_session_settings(&request.session);
         let hidden = permissions.map(|permissions| permissions.restrict(&mut catalog)).unwrap_or_default();
-        let statement = catalog.substitute(&request.statement)?;
+        let statement = catalog.substitute_variables(&request.statement)?;
         let (before, outcome) = loop {
             let before = catalog.clone();
             match catalog.execute(&statement) {
@@ -196,14 +196,14 @@ fn plan_query_control(
         QueryControl::Terminate => (format!("query/{}", query.id), None),
         QueryControl::Pause | QueryControl::Resume => query.with_paused(action == QueryControl::Pause).record(),
     };
-    let (name, verb) = match action {
+    let (name, past_tense) = match action {
         QueryControl::Terminate => ("terminate", "terminated"),
         QueryControl::Pause => ("pause", "paused"),
         QueryControl::Resume => ("resume", "resumed"),
     };
     let ids: Vec<&str> = matching.iter().map(|query| query.id.as_str()).collect();
     let message =
-        if ids.is_empty() { "there are no queries".to_owned() } else { format!("{verb}: {}", ids.join(", ")) };
+        if ids.is_empty() { "there are no queries".to_owned() } else { format!("{past_tense}: {}", ids.join(", ")) };
     let command = format!("{name}/{}/execute", id.unwrap_or("ALL"));
     Ok(PlannedChange::new(matching.iter().map(record).collect(), number, command, message))
 }

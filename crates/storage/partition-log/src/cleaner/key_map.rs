@@ -83,7 +83,7 @@ impl KeyMap {
         if !(0..=OFFSETS_MAX).contains(&distance) {
             return false;
         }
-        let slot = self.make_slot(key, distance as u64 + 1);
+        let slot = self.slot_for(key, distance as u64 + 1);
         self.pending.push(slot);
         self.pending.len() < KEYS_PER_BATCH || self.insert_pending()
     }
@@ -103,7 +103,7 @@ impl KeyMap {
 
     /// Hashes a record's key for a later lookup.
     pub(super) fn prepare_lookup(&self, key: &[u8], offset: Offset) -> KeyLookup {
-        KeyLookup(self.make_slot(key, 0), offset)
+        KeyLookup(self.slot_for(key, 0), offset)
     }
 
     /// Returns, for each record, whether it is the latest of its key as far as the map knows.
@@ -165,7 +165,7 @@ impl KeyMap {
         (self.keys + 1) * 17 <= len * 16
     }
 
-    fn make_slot(&self, key: &[u8], offset: u64) -> Slot {
+    fn slot_for(&self, key: &[u8], offset: u64) -> Slot {
         let mut hasher = SipHasher13::new_with_keys(self.hash_seed.0, self.hash_seed.1);
         hasher.write(key);
         let hash = hasher.finish128();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     fn get(map: &KeyMap, key: &[u8]) -> Option<Offset> {
-        map.find(map.make_slot(key, 0))
+        map.find(map.slot_for(key, 0))
     }
 
     #[test]

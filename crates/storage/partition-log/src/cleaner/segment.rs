@@ -30,7 +30,7 @@ pub(super) struct NewSegment<'a> {
     offsets: Vec<u8>,
     time_index: Vec<u8>,
     aborted: Vec<u8>,
-    bytes_since_index: u64,
+    bytes_since_index_entry: u64,
     max_timestamp: (Timestamp, Offset),
     index_interval: u64,
 }
@@ -56,7 +56,7 @@ impl<'a> NewSegment<'a> {
             offsets: Vec::new(),
             time_index: Vec::new(),
             aborted: Vec::new(),
-            bytes_since_index: 0,
+            bytes_since_index_entry: 0,
             max_timestamp: (Timestamp::NONE, base),
             index_interval,
         })
@@ -78,14 +78,14 @@ impl<'a> NewSegment<'a> {
         if header.max_timestamp > self.max_timestamp.0 {
             self.max_timestamp = (header.max_timestamp, header.last_offset());
         }
-        if self.bytes_since_index > self.index_interval {
+        if self.bytes_since_index_entry > self.index_interval {
             let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
             let relative_offset = self.relative_offset(header.last_offset());
             OffsetEntry { relative_offset, position }.encode(&mut self.offsets);
             self.append_time_entry();
-            self.bytes_since_index = 0;
+            self.bytes_since_index_entry = 0;
         }
-        self.bytes_since_index += header.size as u64;
+        self.bytes_since_index_entry += header.size as u64;
     }
 
     fn append_time_entry(&mut self) {

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn revoked_file_is_closed_despite_readers() {
+    fn force_closed_file_is_closed_despite_readers() {
         let (file, descriptor) = shared_file();
         let reader = file.read().unwrap();
         file.force_close();

@@ -19,7 +19,7 @@ impl Log {
     /// Lets commits write this log's data to the log directory's write-ahead file, tagged with `topic_id`. The same ID
     /// must be stored in the partition directory.
     pub fn attach_wal(&mut self, write_ahead: Arc<WriteAheadLog>, topic_id: Uuid) {
-        self.write_ahead = Some((write_ahead, topic_id));
+        self.wal = Some((write_ahead, topic_id));
     }
 
     /// Returns the key that identifies this log in the write-ahead file.
@@ -35,7 +35,7 @@ impl Log {
     /// Fails if a file cannot be reopened or buffered batches cannot be written, now or in an earlier attempt.
     pub fn prepare_sync(&mut self) -> Result<Option<PendingLogSync>, DiskError> {
         let mut writes = Vec::new();
-        let has_no_wal = self.write_ahead.is_none();
+        let has_no_wal = self.wal.is_none();
         for segment in &mut self.segments {
             writes.extend(segment.take_unsynced_range(self.disk.as_ref(), &self.partition_dir, has_no_wal)?);
         }
@@ -49,9 +49,8 @@ impl Log {
         if writes.is_empty() && dirs.is_empty() {
             return Ok(None);
         }
-        let key = self.write_ahead.as_ref().map(|(_, topic_id)| self.wal_key(*topic_id));
-        let dir_truncation_count =
-            self.write_ahead.as_ref().map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
+        let key = self.wal.as_ref().map(|(_, topic_id)| self.wal_key(*topic_id));
+        let dir_truncation_count = self.wal.as_ref().map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
         Ok(Some(PendingLogSync {
             writes,
             dirs,
@@ -207,8 +206,8 @@ impl Log {
                 found.push(offset);
             }
         }
-        let keep = found.len().saturating_sub(2);
-        for offset in &found[..keep] {
+        let keep_from = found.len().saturating_sub(2);
+        for offset in &found[..keep_from] {
             if !self.has_segment_at(*offset) {
                 self.remove(&self.partition_dir.file(*offset, SNAPSHOT))?;
             }
@@ -219,7 +218,7 @@ impl Log {
     /// Records a truncation in the write-ahead file, so that nothing from `position` of the segment at `base` onward is
     /// replayed.
     pub(super) fn record_truncation(&self, base: Offset, position: u64) -> Result<(), DiskError> {
-        match &self.write_ahead {
+        match &self.wal {
             Some((write_ahead, topic_id)) => write_ahead.record_truncation(&self.wal_key(*topic_id), base, position),
             None => Ok(()),
         }

@@ -43,7 +43,7 @@ impl Log {
             if let Some(current) = self.epochs.latest().filter(|current| *current > header.leader_epoch) {
                 return Err(AppendError::StaleEpoch { current, actual: header.leader_epoch });
             }
-            if self.offline_on_error(|log| log.should_roll(now, &header))? {
+            if self.mark_offline_on_error(|log| log.should_roll(now, &header))? {
                 self.write_replicated(&bytes[unwritten.clone()])?;
                 unwritten.start = unwritten.end;
             }
@@ -63,7 +63,7 @@ impl Log {
         if bytes.is_empty() {
             return Ok(());
         }
-        self.offline_on_error(|log| {
+        self.mark_offline_on_error(|log| {
             let segment = log.segments.last_mut().expect("a log should have at least one segment");
             segment.write_deferred(log.disk.as_ref(), &log.partition_dir, bytes)
         })

@@ -63,7 +63,7 @@ impl Log {
     /// # Panics
     ///
     /// Panics if the logs have different end offsets.
-    pub fn take_over_from(
+    pub fn promote_future_replica(
         &mut self,
         old: &mut Log,
         dir: PartitionDirPath,
@@ -72,7 +72,7 @@ impl Log {
     ) {
         assert_eq!(self.log_end, old.log_end, "the new log must be fully caught up with the old one");
         self.partition_dir = dir;
-        self.write_ahead = Some((write_ahead, topic_id));
+        self.wal = Some((write_ahead, topic_id));
         self.config = Arc::clone(&old.config);
         self.log_start = self.log_start.max(old.log_start);
         self.truncation_count = old.truncation_count + 1;

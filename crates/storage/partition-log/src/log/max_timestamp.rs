@@ -35,7 +35,7 @@ impl Log {
         let mut best: Option<(TimestampAndOffset, usize)> = None;
         for at in first..self.segments.len() {
             let newest = if self.segments[at].base < self.log_start {
-                self.max_timestamp_after_start(at)?
+                self.max_timestamp_after_log_start(at)?
             } else {
                 Some(self.segments[at].max_timestamp(disk.as_ref(), &self.partition_dir)?)
             };
@@ -50,7 +50,7 @@ impl Log {
     }
 
     /// Returns the batch with the largest timestamp in segment `at`, whose first records are deleted.
-    fn max_timestamp_after_start(&mut self, at: usize) -> Result<Option<TimestampAndOffset>, ReadError> {
+    fn max_timestamp_after_log_start(&mut self, at: usize) -> Result<Option<TimestampAndOffset>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let segment = &mut self.segments[at];
         let newest = segment.max_timestamp(disk.as_ref(), &self.partition_dir)?;

@@ -41,7 +41,7 @@ impl Log {
             dir_entries_dirty: true,
             flushed_snapshot: None,
             truncation_count: 0,
-            write_ahead: None,
+            wal: None,
             dir_is_new: true,
             epochs_dirty: false,
             epoch_pending: false,
@@ -96,7 +96,7 @@ impl Log {
             dir_entries_dirty: false,
             flushed_snapshot: None,
             truncation_count: 0,
-            write_ahead: None,
+            wal: None,
             dir_is_new: false,
             epochs_dirty: false,
             epoch_pending: false,
@@ -245,7 +245,7 @@ impl Log {
     }
 }
 
-pub(super) fn as_log_error(error: ReadError, log: &Path) -> LogError {
+pub(super) fn to_log_error(error: ReadError, log: &Path) -> LogError {
     match error {
         ReadError::Disk(error) => error.into(),
         other => corruption_error(log.to_owned(), 0, other),

@@ -2,7 +2,7 @@
 
 use super::Log;
 use super::files::Files;
-use super::open::as_log_error;
+use super::open::to_log_error;
 use crate::error::{DiskError, LogError};
 use crate::producers::ProducerStates;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl Log {
             let segment = &mut self.segments[at];
             let log_path = dir.file(segment.base, "log");
             let mut found =
-                segment.locate(disk.as_ref(), &dir, from).map_err(|error| as_log_error(error, &log_path))?;
+                segment.locate(disk.as_ref(), &dir, from).map_err(|error| to_log_error(error, &log_path))?;
             let mut written = None;
             while let Some(batch) = found {
                 let header = batch.header;
@@ -100,7 +100,7 @@ impl Log {
                 }
                 let next = batch.position + header.size as u64;
                 let scanned = self.segments[at].scan(disk.as_ref(), &dir, next, |_| true);
-                found = scanned.map_err(|error| as_log_error(error, &log_path))?;
+                found = scanned.map_err(|error| to_log_error(error, &log_path))?;
             }
             self.segments[at].release_resources();
         }

@@ -219,7 +219,7 @@ impl Log {
     /// Fails on a disk error.
     pub fn write_topic_id_temp(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
         let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
-        let text = crate::topic_id::file_contents(id);
+        let text = crate::topic_id::partition_metadata_text(id);
         let file = self.disk.open(&temp_path, OpenMode::Truncate).map_err(DiskError::context("create", &temp_path))?;
         file.write_all_at(&[text.as_bytes()], 0).map_err(DiskError::context("write", &temp_path))?;
         Ok(temp_path)

@@ -55,7 +55,7 @@ impl Log {
         for at in 0..self.segments.len() {
             let end = self.segments.get(at + 1).map_or(self.log_end, |next| next.base);
             let is_active = at + 1 == self.segments.len();
-            let is_below_start = self.is_below_start(at);
+            let is_below_start = self.is_below_log_start(at);
             let segment = &mut self.segments[at];
             // Compaction can leave an earlier segment empty. It is deleted when it expires, so it does not block the
             // segments after it.
@@ -93,12 +93,12 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn drop_deleted(&mut self) -> Result<Option<Deletion>, DiskError> {
-        let deleted = (0..self.segments.len()).take_while(|at| self.is_below_start(*at)).count();
+        let deleted = (0..self.segments.len()).take_while(|at| self.is_below_log_start(*at)).count();
         self.delete_oldest_segments(deleted)
     }
 
     /// Returns whether all records of a segment are deleted and removing it would free space.
-    fn is_below_start(&self, at: usize) -> bool {
+    fn is_below_log_start(&self, at: usize) -> bool {
         match self.segments.get(at + 1) {
             Some(next) => next.base <= self.log_start,
             None => self.log_end <= self.log_start && self.segments[at].size >= MIN_ROLL_BYTES,

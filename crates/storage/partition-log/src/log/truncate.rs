@@ -1,7 +1,7 @@
 //! Log truncation, used when a follower diverges from its leader and during recovery.
 
 use super::files::list;
-use super::open::as_log_error;
+use super::open::to_log_error;
 use super::{Log, corruption_error};
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError};
@@ -133,7 +133,7 @@ impl Log {
         let dir = self.partition_dir.clone();
         let segment = &mut self.segments[at];
         let (base, log_path) = (segment.base, dir.file(segment.base, "log"));
-        let found = segment.locate(disk.as_ref(), &dir, offset).map_err(|error| as_log_error(error, &log_path))?;
+        let found = segment.locate(disk.as_ref(), &dir, offset).map_err(|error| to_log_error(error, &log_path))?;
         let position = found.map_or(segment.size, |found| found.position);
         self.truncation_count += 1;
         self.max_timestamp_scan = None;

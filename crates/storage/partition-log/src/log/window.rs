@@ -21,7 +21,7 @@ impl Log {
     /// Runs [`crate::ProducerStates::check`], restoring the producer's full window if necessary.
     pub(super) fn check_producer(&mut self, header: &BatchHeader) -> Result<Option<ProducerBatch>, AppendError> {
         match self.producers.check(header) {
-            Err(ProducerStateError::OutOfOrder { id, .. }) if self.complete_window(id)? => {
+            Err(ProducerStateError::OutOfOrderSequence { id, .. }) if self.complete_window(id)? => {
                 Ok(self.producers.check(header)?)
             }
             checked => Ok(checked?),
@@ -31,7 +31,7 @@ impl Log {
     /// Reads the missing part of a producer's window from the log. Returns false if nothing is missing. Runs at most
     /// once per producer.
     fn complete_window(&mut self, id: ProducerId) -> Result<bool, AppendError> {
-        let Some((epoch, upper, missing)) = self.producers.partial_window(id) else { return Ok(false) };
+        let Some((epoch, upper, missing)) = self.producers.partial_dedup_window(id) else { return Ok(false) };
         let earlier = self.batches_before(id, epoch, upper, missing).map_err(|error| match error {
             ReadError::Disk(error) => {
                 self.mark_offline(error.clone());

@@ -61,7 +61,7 @@ pub(super) fn not_found_error(path: &Path) -> io::Error {
 }
 
 /// Splits a path into its parent directory and file name.
-fn split(path: &Path) -> io::Result<(&Path, String)> {
+fn split_path(path: &Path) -> io::Result<(&Path, String)> {
     let name = path.file_name().ok_or_else(|| not_found_error(path))?;
     Ok((path.parent().unwrap_or(Path::new("/")), name.to_string_lossy().into_owned()))
 }
@@ -108,11 +108,11 @@ impl DirectoryTree {
 
     /// Checks that the parent directory of `path` exists.
     pub(super) fn check_parent_exists(&self, path: &Path) -> io::Result<()> {
-        self.dir(split(path)?.0).map(drop)
+        self.dir(split_path(path)?.0).map(drop)
     }
 
     pub(super) fn put(&mut self, path: &Path, node: Node) -> io::Result<()> {
-        let (dir, name) = split(path)?;
+        let (dir, name) = split_path(path)?;
         let at = self.dir(dir)?;
         self.dirs[at].change(Change::Put(name, node));
         Ok(())
@@ -141,7 +141,7 @@ impl DirectoryTree {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.get(from).ok_or_else(|| not_found_error(from))?;
-        let ((from_dir, from_name), (to_dir, to_name)) = (split(from)?, split(to)?);
+        let ((from_dir, from_name), (to_dir, to_name)) = (split_path(from)?, split_path(to)?);
         let (old, new) = (self.dir(from_dir)?, self.dir(to_dir)?);
         if old == new {
             self.dirs[old].change(Change::Rename(from_name, to_name));
@@ -160,7 +160,7 @@ impl DirectoryTree {
     }
 
     fn remove(&mut self, path: &Path) -> io::Result<()> {
-        let (dir, name) = split(path)?;
+        let (dir, name) = split_path(path)?;
         let at = self.dir(dir)?;
         self.dirs[at].change(Change::Remove(name));
         Ok(())

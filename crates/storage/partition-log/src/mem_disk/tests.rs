@@ -116,8 +116,8 @@ fn injected_write_and_read_faults_trigger() {
     assert!(disk.read(Path::new(FILE_A)).is_err());
     assert_eq!(disk.faults_triggered(), 2);
     disk.limit_free_space(Some(2));
-    let full = file.write_all_at(&[b"abc"], 5).unwrap_err();
-    assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
+    let no_space = file.write_all_at(&[b"abc"], 5).unwrap_err();
+    assert_eq!(no_space.kind(), std::io::ErrorKind::StorageFull);
     assert_eq!(read(&disk, FILE_A).unwrap(), b"01234ab", "the bytes that fit should be written");
     file.write_all_at(&[b"x"], 0).unwrap();
 }

@@ -45,7 +45,7 @@ struct ManyLogsFixture {
     mem: FaultyMemDisk,
     disk: Arc<dyn Disk>,
     open: Arc<()>,
-    write_ahead: Arc<WriteAheadLog>,
+    wal: Arc<WriteAheadLog>,
     logs: Vec<Log>,
 }
 
@@ -75,14 +75,14 @@ impl ManyLogsFixture {
         mem.create_dir(root).unwrap();
         let counting = CountingDisk { inner: mem.clone(), open: Arc::clone(&open) };
         let disk: Arc<dyn Disk> = Arc::new(FileLimitedDisk::new(Arc::new(counting), files_max));
-        let write_ahead = Arc::new(WriteAheadLog::new(Arc::clone(&disk), root, &mut SeededRng::new(7)));
+        let wal = Arc::new(WriteAheadLog::new(Arc::clone(&disk), root, &mut SeededRng::new(7)));
         let create_log = |at: usize| {
             let mut log = Log::create(Arc::clone(&disk), options(at)).unwrap();
             log.write_topic_id(Uuid(at as u128 + 1)).unwrap();
-            log.attach_wal(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
+            log.attach_wal(Arc::clone(&wal), Uuid(at as u128 + 1));
             log
         };
-        let mut many = ManyLogsFixture { logs: (0..LOGS).map(create_log).collect(), mem, disk, open, write_ahead };
+        let mut many = ManyLogsFixture { logs: (0..LOGS).map(create_log).collect(), mem, disk, open, wal };
         many.pending_syncs();
         many.mem.sync_filesystem(root).unwrap();
         many
@@ -128,8 +128,8 @@ fn large_commit_round_is_durable_within_open_file_limit() {
     let tickets = many.pending_syncs();
     assert_eq!(tickets.len(), LOGS);
     assert!(many.open() <= FILES_MAX, "{} files are open", many.open());
-    let committed = commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.write_ahead), &tickets).unwrap();
-    assert_eq!(committed, Committed::WriteAhead);
+    let committed = commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.wal), &tickets).unwrap();
+    assert_eq!(committed, Committed::WalSynced);
     assert!(many.open() <= FILES_MAX + 1, "{} files are open", many.open());
     let left: Arc<dyn Disk> = Arc::new(many.mem.crash());
     crate::replay(left.as_ref(), Path::new(ROOT)).unwrap();
@@ -146,7 +146,7 @@ fn closed_files_are_reopened_for_individual_sync() {
     let mut tickets = many.pending_syncs();
     tickets.truncate(2);
     assert!(tickets.iter().all(|ticket| ticket.writes[0].file.get().is_none()));
-    let committed = commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.write_ahead), &tickets).unwrap();
+    let committed = commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.wal), &tickets).unwrap();
     assert_eq!(committed, Committed::Files);
     let left: Arc<dyn Disk> = Arc::new(many.mem.crash());
     for at in 0..2 {
@@ -162,7 +162,7 @@ fn concurrently_deleted_log_does_not_fail_commit() {
     let tickets = many.pending_syncs();
     many.disk.rename(&options(0).partition_dir.path(), &Path::new(ROOT).join("t-0.gone-delete")).unwrap();
     for tickets in [&tickets[..1], &tickets[..]] {
-        commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.write_ahead), tickets).unwrap();
+        commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.wal), tickets).unwrap();
     }
 }
 

@@ -79,7 +79,7 @@ impl ProducerStates {
                 timestamp: entry.last_timestamp,
             });
             // Sequence 0 starts a producer epoch, so the window has no earlier batches.
-            entry.has_partial_window = first != 0;
+            entry.has_partial_dedup_window = first != 0;
         }
         if let Some(first) = entry.txn_first_offset {
             self.open.insert(first, id);

@@ -33,9 +33,9 @@ fn last_five_batches_are_deduplicated() {
     }
     assert!(matches!(
         states.check(&header(0, 10, 10, 999)),
-        Err(ProducerStateError::OutOfOrder { last_sequence: 69, actual: 10, .. })
+        Err(ProducerStateError::OutOfOrderSequence { last_sequence: 69, actual: 10, .. })
     ));
-    assert!(matches!(states.check(&header(0, 80, 10, 999)), Err(ProducerStateError::OutOfOrder { .. })));
+    assert!(matches!(states.check(&header(0, 80, 10, 999)), Err(ProducerStateError::OutOfOrderSequence { .. })));
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn old_epoch_is_fenced_and_new_epoch_starts_at_sequence_zero() {
     let mut states = ProducerStates::default();
     states.apply(&header(3, 5, 1, 0), None, NOW);
     assert!(matches!(states.check(&header(2, 6, 1, 1)), Err(ProducerStateError::Fenced { .. })));
-    assert!(matches!(states.check(&header(4, 6, 1, 1)), Err(ProducerStateError::OutOfOrder { .. })));
+    assert!(matches!(states.check(&header(4, 6, 1, 1)), Err(ProducerStateError::OutOfOrderSequence { .. })));
     assert_eq!(states.check(&header(4, 0, 1, 1)), Ok(None));
 }
 
@@ -265,7 +265,7 @@ fn unknown_producer_with_bumped_epoch_must_start_at_sequence_zero() {
     let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), true).unwrap();
     assert!(matches!(
         states.check_transaction(&transactional(0, 4, 0), guard),
-        Err(ProducerStateError::OutOfOrder { .. })
+        Err(ProducerStateError::OutOfOrderSequence { .. })
     ));
     assert_eq!(states.check_transaction(&transactional(0, 0, 0), guard), Ok(()));
 }

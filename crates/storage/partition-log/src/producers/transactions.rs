@@ -73,7 +73,7 @@ impl ProducerStates {
         self.verify_transaction(id, header.producer_epoch, new)?;
         let has_nonzero_start = new.is_some_and(|new| new.has_epoch_per_txn) && header.base_sequence != 0;
         if has_nonzero_start && !self.producers.contains_key(&id) {
-            return Err(ProducerStateError::OutOfOrder { id, last_sequence: -1, actual: header.base_sequence });
+            return Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: -1, actual: header.base_sequence });
         }
         Ok(())
     }

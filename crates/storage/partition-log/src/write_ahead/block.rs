@@ -71,7 +71,7 @@ pub(super) fn start(mut buffer: Vec<u8>) -> Vec<u8> {
 }
 
 /// Writes the header of a block whose records are complete.
-pub(super) fn seal(buffer: &mut [u8], generation: u64, block: u64) {
+pub(super) fn seal_block(buffer: &mut [u8], generation: u64, block: u64) {
     buffer[..8].copy_from_slice(MAGIC);
     buffer[8..16].copy_from_slice(&generation.to_be_bytes());
     buffer[16..24].copy_from_slice(&block.to_be_bytes());

@@ -130,7 +130,7 @@ fn restore_writes(
         Owner::Expected => {}
         // The directory was never fully created, so none of its records were acknowledged, or it now belongs to another
         // topic.
-        Owner::None | Owner::Other(_) => return Ok(()),
+        Owner::Unassigned | Owner::OtherTopic(_) => return Ok(()),
     }
     let names = disk.list(&path).map_err(DiskError::context("list", &path))?;
     let bases: Vec<Offset> = names

@@ -158,7 +158,7 @@ impl<'d> RestoreTarget<'d> {
 
     /// Returns the reason, if any, why the batches in `data` do not fit between offset `least` and the next segment.
     fn offset_conflict(&self, data: &[u8], least: Option<Offset>) -> Option<String> {
-        let batches: Vec<BatchHeader> = headers(data);
+        let batches: Vec<BatchHeader> = batch_headers(data);
         let (first, last) = (batches.first()?.base_offset, batches.last()?.last_offset());
         if least.is_some_and(|least| first < least) {
             return Some(format!(
@@ -210,7 +210,7 @@ impl<'d> RestoreTarget<'d> {
 }
 
 /// Returns the headers of the batches that start in `data`. The last batch may be incomplete.
-fn headers(mut data: &[u8]) -> Vec<BatchHeader> {
+fn batch_headers(mut data: &[u8]) -> Vec<BatchHeader> {
     let mut found = Vec::new();
     while let Ok(header) = BatchHeader::parse(data) {
         found.push(header);

@@ -112,19 +112,19 @@ fn many_dirty_segments_cost_one_sync() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 20);
     append(&mut logs, 10);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WalSynced);
     append(&mut logs, 10);
     let before = disk.operations();
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WalSynced);
     assert_eq!(disk.operations() - before, 2, "one write and one sync");
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::Nothing);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::NothingToSync);
     append(&mut logs[..2], 10);
     assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::Files);
     append(&mut logs, 1_500);
     append(&mut logs[..1], 60_000);
     assert_eq!(
         commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
-        Committed::FileSystem,
+        Committed::FileSystemSynced,
         "a large commit should not be written twice"
     );
 }
@@ -142,7 +142,7 @@ fn small_single_segment_rounds_use_write_ahead_only_when_busy() {
     };
     assert!((0..40).all(|_| round_after(10, 10) == Committed::Files));
     let close: Vec<Committed> = (0..20).map(|_| round_after(1, 10)).collect();
-    assert_eq!((close[0], close[19]), (Committed::Files, Committed::WriteAhead));
+    assert_eq!((close[0], close[19]), (Committed::Files, Committed::WalSynced));
     assert_eq!(round_after(1, 65_000), Committed::Files, "a large commit should not be written twice");
     assert_eq!(round_after(10, 10), Committed::Files);
 }
@@ -154,7 +154,7 @@ fn file_size_is_bounded_and_space_is_reused() {
     let (mut passed_by, mut retired) = (0, 0);
     for _ in 0..300 {
         append(&mut logs, 200);
-        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
+        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WalSynced);
         if write_ahead.should_retire() {
             retired += usize::from(write_ahead.retire_area().unwrap());
         }
@@ -164,7 +164,7 @@ fn file_size_is_bounded_and_space_is_reused() {
     assert!(file(&disk).len() as u64 <= FIRST_AREA_POSITION + 2 * TEST_AREA_BYTES);
     for _ in 0..100 {
         append(&mut logs, 200);
-        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
+        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WalSynced);
     }
     assert!(passed_by > 0, "a full write-ahead file that is never retired should be bypassed");
     assert!(write_ahead.retire_area().unwrap() && write_ahead.is_empty());
@@ -211,10 +211,10 @@ fn corrupt_block_is_reported_unless_it_is_the_last() {
     }
     drop(logs);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
-    let whole = file(&disk);
+    let intact = file(&disk);
     for block in 0..3 {
         for at in [0, 9, 20, 25, 29, 40, 300] {
-            let mut bad = whole.clone();
+            let mut bad = intact.clone();
             bad[(FIRST_AREA_POSITION + block * 4_096) as usize + at] ^= 4;
             drop(disk.open(&path, crate::OpenMode::Write).unwrap());
             disk.overwrite(&path, &bad);
@@ -277,11 +277,11 @@ fn replay_does_not_panic_on_arbitrary_bytes() {
     append(&mut logs, 100);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     drop(logs);
-    let whole = file(&disk);
+    let intact = file(&disk);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
     let mut rng = SeededRng::new(3);
     for _ in 0..500 {
-        let mut bad = whole.clone();
+        let mut bad = intact.clone();
         bad.truncate(rng.below(FIRST_AREA_POSITION + 4_096) as usize + 1);
         let at = rng.below(bad.len() as u64) as usize;
         bad[at] = rng.next_u64() as u8;
@@ -298,13 +298,13 @@ fn nothing_is_retired_after_failed_segment_sync() {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 5);
         append(&mut logs, 10);
-        assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
+        assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WalSynced);
         append(&mut logs[..1], 10);
         disk.inject(DiskFault::Sync, 0);
         commit_logs(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
         // Retiring would reopen the segments, and their sync would falsely succeed.
         write_ahead.retire_area().unwrap_err();
-        write_ahead.wait_and_check().unwrap_err();
+        write_ahead.wait_for_commit_and_check().unwrap_err();
         drop(logs);
         let after = disk.crash();
         replay(&after, Path::new("/d")).unwrap();
@@ -332,7 +332,7 @@ fn concurrent_sync_failure_fails_round() {
 /// intact.
 fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [Log]) -> bool {
     append(logs, 33);
-    assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), Committed::WriteAhead);
+    assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), Committed::WalSynced);
     let (confirmed, left) = (values(&mut logs[0]), disk.crash());
     let is_complete = replay(&left, Path::new("/d")).unwrap().skipped_segments.is_empty();
     let (mut log, _) = Log::open(Arc::new(left), options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
@@ -341,7 +341,7 @@ fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: 
 
 /// The old ticket's byte range now falls in the middle of a new batch.
 #[test]
-fn ticket_from_before_truncation_does_not_hide_later_records() {
+fn pending_sync_from_before_truncation_does_not_hide_later_records() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 4);
@@ -362,13 +362,13 @@ fn ticket_from_before_truncation_does_not_hide_later_records() {
 /// control), the old records would overwrite them.
 #[test]
 fn recreated_log_gets_no_records_from_previous_log() {
-    let survives = |seed, is_recorded| {
+    let survives = |seed, records_truncation| {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 4);
         append(&mut logs, 10);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
         disk.rename(Path::new("/d/t-0"), Path::new("/d/gone")).unwrap();
-        if is_recorded {
+        if records_truncation {
             let key = crate::WriteAheadKey { dir_name: "t-0".into(), topic_id: Uuid(1) };
             write_ahead.record_truncation(&key, Offset::ZERO, 0).unwrap();
         }

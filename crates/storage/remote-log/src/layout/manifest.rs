@@ -42,7 +42,7 @@ pub struct Encryption {
 #[serde(rename_all = "camelCase")]
 struct Json {
     version: String,
-    chunk_index: JsonChunks,
+    chunk_index: JsonChunkIndex,
     segment_indexes: JsonIndexes,
     compression: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,7 +53,7 @@ struct Json {
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase", rename_all_fields = "camelCase")]
-enum JsonChunks {
+enum JsonChunkIndex {
     Fixed {
         original_chunk_size: u64,
         original_file_size: u64,
@@ -120,13 +120,13 @@ impl Manifest {
         let ChunkIndex { chunk_bytes, file_bytes, stored } = &self.chunks;
         let (original_chunk_size, original_file_size) = (*chunk_bytes, *file_bytes);
         let chunk_index = match stored {
-            StoredChunkSizes::Fixed { chunk_bytes: full, last_chunk_bytes } => JsonChunks::Fixed {
+            StoredChunkSizes::Fixed { chunk_bytes: full, last_chunk_bytes } => JsonChunkIndex::Fixed {
                 original_chunk_size,
                 original_file_size,
                 transformed_chunk_size: *full,
                 final_transformed_chunk_size: *last_chunk_bytes,
             },
-            StoredChunkSizes::Variable(ends) => JsonChunks::Variable {
+            StoredChunkSizes::Variable(ends) => JsonChunkIndex::Variable {
                 original_chunk_size,
                 original_file_size,
                 transformed_chunks: encode_chunk_sizes(ends),
@@ -161,7 +161,7 @@ impl Manifest {
         if json.version != "1" {
             return Err(invalid(format!("unsupported version {}; expected 1", json.version)));
         }
-        let chunks = chunks(json.chunk_index).map_err(invalid)?;
+        let chunks = parse_chunk_index(json.chunk_index).map_err(invalid)?;
         let JsonIndexes { offset, timestamp, producer_snapshot, leader_epoch, transaction } = json.segment_indexes;
         let indexes = IndexRanges {
             offsets: offset.into(),
@@ -175,9 +175,9 @@ impl Manifest {
     }
 }
 
-fn chunks(json: JsonChunks) -> Result<ChunkIndex, String> {
+fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
     let (chunk_bytes, file_bytes, stored) = match json {
-        JsonChunks::Fixed {
+        JsonChunkIndex::Fixed {
             original_chunk_size,
             original_file_size,
             transformed_chunk_size,
@@ -189,7 +189,7 @@ fn chunks(json: JsonChunks) -> Result<ChunkIndex, String> {
             };
             (original_chunk_size, original_file_size, stored)
         }
-        JsonChunks::Variable { original_chunk_size, original_file_size, transformed_chunks } => (
+        JsonChunkIndex::Variable { original_chunk_size, original_file_size, transformed_chunks } => (
             original_chunk_size,
             original_file_size,
             StoredChunkSizes::Variable(decode_chunk_sizes(&transformed_chunks)?),

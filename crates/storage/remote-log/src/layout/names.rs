@@ -68,7 +68,7 @@ pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, 
 
 /// Returns custom metadata that makes a segment in another topic refer to this segment's objects.
 #[must_use]
-pub fn reference_metadata(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
+pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
     let named = ObjectKeyFields::from_segment(segment);
     ObjectKeyFields { key: Some(named.key.unwrap_or_else(|| key_stem(tp, segment))), ..named }.write()
 }
@@ -79,7 +79,7 @@ fn key_stem(TopicIdPartition { topic, topic_id, partition }: &TopicIdPartition, 
 
 #[cfg(test)]
 mod tests {
-    use super::{ObjectKeyFields, object_key, reference_metadata};
+    use super::{ObjectKeyFields, custom_metadata_referencing, object_key};
     use crate::TopicIdPartition;
     use crate::remote_log::tests::segment;
     use types::Uuid;
@@ -98,10 +98,10 @@ mod tests {
         let first = object_key("tiers/", &tp_for(1), &copy, "log");
         assert!(first.starts_with("tiers/rides-") && first.ends_with(".log"), "{first}");
         assert_ne!(object_key("tiers/", &tp_for(2), &copy, "log"), first);
-        copy.custom_metadata = Some(reference_metadata(&tp_for(1), &copy));
+        copy.custom_metadata = Some(custom_metadata_referencing(&tp_for(1), &copy));
         assert_eq!(object_key("tiers/", &tp_for(2), &copy, "log"), first);
         // A topic can be restored more than once.
-        copy.custom_metadata = Some(reference_metadata(&tp_for(2), &copy));
+        copy.custom_metadata = Some(custom_metadata_referencing(&tp_for(2), &copy));
         assert_eq!(object_key("tiers/", &tp_for(3), &copy, "log"), first);
         copy.custom_metadata = Some([9, 9, 9].into());
         assert_eq!(

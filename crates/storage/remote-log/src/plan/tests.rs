@@ -41,11 +41,14 @@ fn run_plan(now: i64, policy: &TieringPolicy, local: &LocalLog, remote: &RemoteL
 #[test]
 fn segments_are_uploaded_once_and_in_order() {
     let log = local(0, &[0, 10, 20]);
-    assert_eq!(run_plan(0, &RETAIN_ALL, &log, &RemoteLog::default()).upload, Some(log.segments[0]));
-    assert_eq!(run_plan(0, &RETAIN_ALL, &log, &ten_record_segments(&[(1, 0)])).upload, Some(log.segments[1]));
+    assert_eq!(run_plan(0, &RETAIN_ALL, &log, &RemoteLog::default()).segment_to_upload, Some(log.segments[0]));
+    assert_eq!(
+        run_plan(0, &RETAIN_ALL, &log, &ten_record_segments(&[(1, 0)])).segment_to_upload,
+        Some(log.segments[1])
+    );
     assert_eq!(run_plan(0, &RETAIN_ALL, &log, &ten_record_segments(&[(1, 0), (2, 10), (3, 20)])), Plan::default());
     let disabled = TieringPolicy { copy_enabled: false, ..RETAIN_ALL };
-    assert_eq!(run_plan(0, &disabled, &log, &RemoteLog::default()).upload, None);
+    assert_eq!(run_plan(0, &disabled, &log, &RemoteLog::default()).segment_to_upload, None);
 }
 
 /// KIP-1241.
@@ -54,7 +57,7 @@ fn upload_waits_for_copy_lag_ms_or_copy_lag_bytes() {
     let log = local(0, &[0, 10, 20]);
     let copy = |now, copy_lag_ms, copy_lag_bytes| {
         run_plan(now, &TieringPolicy { copy_lag_ms, copy_lag_bytes, ..RETAIN_ALL }, &log, &RemoteLog::default())
-            .upload
+            .segment_to_upload
             .is_some()
     };
     assert!(copy(9, 0, -1) && copy(9, 1000, 0), "if either lag is 0, the upload should start immediately");
@@ -86,7 +89,7 @@ fn expired_segment_is_not_uploaded() {
     let policy = TieringPolicy { retention_ms: 100, ..RETAIN_ALL };
     let log = local(0, &[0, 10, 20]);
     let plan = run_plan(125, &policy, &log, &RemoteLog::default());
-    assert_eq!((plan.log_start, plan.upload), (Offset(20), Some(log.segments[2])));
+    assert_eq!((plan.log_start, plan.segment_to_upload), (Offset(20), Some(log.segments[2])));
 }
 
 /// KAFKA-17062, KAFKA-15168: a partial upload left by a killed node is deleted, but only once another remote segment
@@ -97,7 +100,7 @@ fn partial_upload_is_deleted_once_superseded() {
     remote.apply(Event::SegmentAdded(segment(2, (10, 19), &[(0, 10)])));
     let log = local(0, &[0, 10, 20]);
     let plan = run_plan(0, &RETAIN_ALL, &log, &remote);
-    assert_eq!((plan.upload, &plan.deletions[..]), (Some(log.segments[1]), &[][..]));
+    assert_eq!((plan.segment_to_upload, &plan.deletions[..]), (Some(log.segments[1]), &[][..]));
     remote.apply(Event::SegmentAdded(segment(3, (10, 19), &[(0, 10)])));
     remote.apply(change(3, SegmentState::CopyFinished));
     assert_eq!(run_plan(0, &RETAIN_ALL, &log, &remote).deletions, [Uuid(2)]);
@@ -117,7 +120,7 @@ fn started_deletion_is_finished() {
     let log = local(0, &[0, 10]);
     assert_eq!(
         run_plan(0, &RETAIN_ALL, &log, &remote),
-        Plan { log_start: Offset(0), deletions: vec![Uuid(2)], upload: Some(log.segments[1]) }
+        Plan { log_start: Offset(0), deletions: vec![Uuid(2)], segment_to_upload: Some(log.segments[1]) }
     );
 }
 

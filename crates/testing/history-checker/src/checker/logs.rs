@@ -76,7 +76,7 @@ fn check_producer_order(found: &ObservedLog<'_>, idempotent: &HashSet<u32>, repo
         if run.first_value.counter < due {
             report.add(AnomalyKind::Reordered, describe);
         } else if run.first_value.counter > due && idempotent.contains(&producer) && !(is_first && found.start > 0) {
-            report.add(if is_first { AnomalyKind::FirstSkipped } else { AnomalyKind::Skipped }, describe);
+            report.add(if is_first { AnomalyKind::SkippedFirstRecords } else { AnomalyKind::SkippedRecord }, describe);
         }
     }
 }
@@ -123,7 +123,7 @@ fn check_acked_records(
                 }),
                 None if may_be_lost => report.allowed_losses += 1,
                 None => {
-                    report.lost += 1;
+                    report.lost_records += 1;
                     report.add(AnomalyKind::LostWrite, || {
                         format!("partition {partition}: {value:?}, acked at {offset}; the log ends at {}", found.end)
                     });

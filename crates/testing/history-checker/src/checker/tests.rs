@@ -13,7 +13,7 @@ fn record_run(offset: i64, producer: u32, counter: u64, count: u64) -> RecordRun
     RecordRun { offset, first_value: value(producer, counter), count }
 }
 
-fn sent(at: u64, producer: u32, counter: u64, count: u64, acks: Acks, base: Option<i64>) -> Event {
+fn produced_event(at: u64, producer: u32, counter: u64, count: u64, acks: Acks, base: Option<i64>) -> Event {
     let outcome = base.map_or(ProduceOutcome::Unknown, |base| ProduceOutcome::Acked { base });
     let completed = if base.is_some() { at + 1 } else { u64::MAX };
     Event::Produced {
@@ -34,7 +34,7 @@ fn log(at: u64, end: i64, runs: &[RecordRun]) -> Event {
     Event::Log { span: span(at, at + 1), partition: 0, start: 0, end, runs: runs.to_vec() }
 }
 
-fn latest(at: u64, offset: i64) -> Event {
+fn latest_offset_event(at: u64, offset: i64) -> Event {
     Event::LatestOffset { span: span(at, at + 1), partition: 0, offset }
 }
 
@@ -72,26 +72,26 @@ fn valid_history() -> Vec<Event> {
     let full_log = [record_run(0, 0, 0, 3), record_run(3, 1, 0, 2), record_run(5, 0, 3, 2), record_run(7, 2, 1, 1)];
     vec![
         topic(1, false, true),
-        sent(10, 0, 0, 3, Acks::All, Some(0)),
-        sent(12, 1, 0, 2, Acks::Leader, Some(3)),
+        produced_event(10, 0, 0, 3, Acks::All, Some(0)),
+        produced_event(12, 1, 0, 2, Acks::Leader, Some(3)),
         read(14, 5, &[record_run(0, 0, 0, 3), record_run(3, 1, 0, 2)]),
-        sent(16, 1, 2, 1, Acks::Leader, Some(5)),
-        sent(17, 2, 0, 1, Acks::None, None),
+        produced_event(16, 1, 2, 1, Acks::Leader, Some(5)),
+        produced_event(17, 2, 0, 1, Acks::None, None),
         commit(18, 3, true),
         commit(20, 5, false),
-        sent(22, 0, 3, 2, Acks::All, None),
-        latest(24, 5),
+        produced_event(22, 0, 3, 2, Acks::All, None),
+        latest_offset_event(24, 5),
         power_loss(30),
         log(32, 5, &full_log[..2]),
         committed(34, 5),
         late_acked_batch(),
-        sent(36, 2, 1, 1, Acks::None, None),
+        produced_event(36, 2, 1, 1, Acks::None, None),
         topics(38, &["t"]),
         topic(40, true, true),
         topics(42, &[]),
         power_loss(44),
         log(46, 8, &full_log),
-        latest(48, 8),
+        latest_offset_event(48, 8),
         committed(50, 5),
     ]
 }
@@ -113,26 +113,29 @@ fn history_with(at: usize, event: Event) -> Vec<Event> {
 fn valid_history_has_no_anomalies_and_correct_counts() {
     let report = check(&valid_history());
     assert_eq!(report.anomalies, []);
-    assert_eq!((report.acked_all, report.acked_leader, report.lost), (5, 3, 0));
-    assert_eq!((report.allowed_losses, report.commits, report.duplicated), (1, 1, 0));
+    assert_eq!((report.acks_all_records, report.acks_leader_records, report.lost_records), (5, 3, 0));
+    assert_eq!((report.allowed_losses, report.acked_commits, report.duplicated_records), (1, 1, 0));
 }
 
 #[test]
 fn lost_acknowledged_record_is_detected() {
     let short = [record_run(0, 0, 0, 3), record_run(3, 1, 0, 2)];
     assert_eq!(
-        anomaly_kinds(&[sent(1, 0, 0, 3, Acks::All, Some(0)), power_loss(3), log(4, 0, &[])]),
+        anomaly_kinds(&[produced_event(1, 0, 0, 3, Acks::All, Some(0)), power_loss(3), log(4, 0, &[])]),
         [AnomalyKind::LostWrite, AnomalyKind::EndOffsetRegressed]
     );
     // Only the last records of an acknowledged batch are lost.
     assert_eq!(
-        anomaly_kinds(&[sent(1, 0, 0, 3, Acks::All, Some(0)), log(4, 2, &[record_run(0, 0, 0, 2)])]),
+        anomaly_kinds(&[produced_event(1, 0, 0, 3, Acks::All, Some(0)), log(4, 2, &[record_run(0, 0, 0, 2)])]),
         [AnomalyKind::LostWrite, AnomalyKind::EndOffsetRegressed]
     );
     // `acks=1` without a power loss: `kill -9` preserves the page cache.
-    assert_eq!(anomaly_kinds(&[sent(1, 1, 0, 1, Acks::Leader, Some(0)), log(4, 0, &[])]), [AnomalyKind::LostWrite]);
+    assert_eq!(
+        anomaly_kinds(&[produced_event(1, 1, 0, 1, Acks::Leader, Some(0)), log(4, 0, &[])]),
+        [AnomalyKind::LostWrite]
+    );
     // A power loss before the acknowledgment, or after the log was read, does not excuse a loss.
-    let acked = sent(2, 1, 0, 1, Acks::Leader, Some(0));
+    let acked = produced_event(2, 1, 0, 1, Acks::Leader, Some(0));
     assert_eq!(anomaly_kinds(&[power_loss(1), acked.clone(), log(4, 0, &[]), power_loss(9)]), [AnomalyKind::LostWrite]);
     assert_eq!(anomaly_kinds(&[acked, power_loss(4), log(5, 0, &[])]), []);
     let mut history = valid_history();
@@ -144,9 +147,9 @@ fn lost_acknowledged_record_is_detected() {
 fn response_during_power_loss_is_not_an_acknowledgment() {
     let power_loss = Event::PowerLoss(span(2, 6));
     let responses = [
-        sent(4, 0, 0, 3, Acks::All, Some(0)),
+        produced_event(4, 0, 0, 3, Acks::All, Some(0)),
         read(4, 3, &[record_run(0, 0, 0, 3)]),
-        latest(4, 3),
+        latest_offset_event(4, 3),
         commit(4, 1, true),
         committed(4, 1),
         topic(4, false, true),
@@ -172,15 +175,15 @@ fn consumed_record_that_disappears_is_detected() {
     // A record that a consumer has seen must survive a power loss, even if it was acknowledged only with `acks=1` or
     // not at all.
     let seen = [read(3, 1, &[record_run(0, 1, 0, 1)]), power_loss(6), log(7, 0, &[])];
-    let all = [&[sent(1, 1, 0, 1, Acks::None, None)], &seen[..]].concat();
+    let all = [&[produced_event(1, 1, 0, 1, Acks::None, None)], &seen[..]].concat();
     assert_eq!(anomaly_kinds(&all), [AnomalyKind::LostAfterRead, AnomalyKind::EndOffsetRegressed]);
 }
 
 #[test]
 fn changed_record_at_same_offset_is_detected() {
     let history = [
-        sent(1, 0, 0, 1, Acks::None, None),
-        sent(1, 1, 0, 1, Acks::None, None),
+        produced_event(1, 0, 0, 1, Acks::None, None),
+        produced_event(1, 1, 0, 1, Acks::None, None),
         read(3, 1, &[record_run(0, 0, 0, 1)]),
         log(7, 1, &[record_run(0, 1, 0, 1)]),
     ];
@@ -191,7 +194,7 @@ fn changed_record_at_same_offset_is_detected() {
 fn record_that_no_producer_wrote_is_detected() {
     assert_eq!(anomaly_kinds(&[read(3, 1, &[record_run(0, 0, 0, 1)])]), [AnomalyKind::UnexpectedRecord]);
     assert_eq!(
-        anomaly_kinds(&[sent(1, 0, 0, 2, Acks::None, None), log(3, 3, &[record_run(0, 0, 0, 3)])]),
+        anomaly_kinds(&[produced_event(1, 0, 0, 2, Acks::None, None), log(3, 3, &[record_run(0, 0, 0, 3)])]),
         [AnomalyKind::UnexpectedRecord]
     );
     assert_eq!(
@@ -202,34 +205,37 @@ fn record_that_no_producer_wrote_is_detected() {
 
 #[test]
 fn duplicate_record_is_detected() {
-    let history = [sent(1, 0, 0, 2, Acks::All, Some(0)), log(3, 4, &[record_run(0, 0, 0, 2), record_run(2, 0, 0, 2)])];
+    let history =
+        [produced_event(1, 0, 0, 2, Acks::All, Some(0)), log(3, 4, &[record_run(0, 0, 0, 2), record_run(2, 0, 0, 2)])];
     let report = check(&history);
-    assert!(report.has(AnomalyKind::Duplicate) && report.duplicated == 2, "{report:?}");
+    assert!(report.has(AnomalyKind::Duplicate) && report.duplicated_records == 2, "{report:?}");
 }
 
 #[test]
 fn reordered_records_are_detected() {
-    let sent = [sent(1, 1, 0, 1, Acks::Leader, Some(0)), sent(1, 1, 1, 1, Acks::Leader, Some(1))];
+    let sent = [produced_event(1, 1, 0, 1, Acks::Leader, Some(0)), produced_event(1, 1, 1, 1, Acks::Leader, Some(1))];
     let read = log(3, 2, &[record_run(0, 1, 1, 1), record_run(1, 1, 0, 1)]);
     assert_eq!(anomaly_kinds(&[&sent[..], &[read]].concat()), [AnomalyKind::Reordered, AnomalyKind::WrongOffset]);
 }
 
 #[test]
 fn skipped_record_is_detected() {
-    let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 0, 2, 1)])];
-    assert_eq!(anomaly_kinds(&history), [AnomalyKind::Skipped]);
-    let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[record_run(0, 0, 1, 2)])];
-    assert_eq!(anomaly_kinds(&history), [AnomalyKind::FirstSkipped]);
+    let history =
+        [produced_event(1, 0, 0, 3, Acks::All, None), log(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 0, 2, 1)])];
+    assert_eq!(anomaly_kinds(&history), [AnomalyKind::SkippedRecord]);
+    let history = [produced_event(1, 0, 0, 3, Acks::All, None), log(3, 2, &[record_run(0, 0, 1, 2)])];
+    assert_eq!(anomaly_kinds(&history), [AnomalyKind::SkippedFirstRecords]);
     // A producer that does not retry may leave gaps.
-    let history = [sent(1, 1, 0, 3, Acks::Leader, None), log(3, 2, &[record_run(0, 1, 0, 1), record_run(1, 1, 2, 1)])];
+    let history =
+        [produced_event(1, 1, 0, 3, Acks::Leader, None), log(3, 2, &[record_run(0, 1, 0, 1), record_run(1, 1, 2, 1)])];
     assert_eq!(anomaly_kinds(&history), []);
 }
 
 #[test]
 fn record_at_wrong_offset_is_detected() {
     let history = [
-        sent(1, 0, 0, 1, Acks::All, Some(1)),
-        sent(1, 1, 0, 1, Acks::None, None),
+        produced_event(1, 0, 0, 1, Acks::All, Some(1)),
+        produced_event(1, 1, 0, 1, Acks::None, None),
         log(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 1, 0, 1)]),
     ];
     assert_eq!(anomaly_kinds(&history), [AnomalyKind::WrongOffset]);
@@ -237,7 +243,7 @@ fn record_at_wrong_offset_is_detected() {
 
 #[test]
 fn offset_gap_is_detected() {
-    let sent = sent(1, 1, 0, 2, Acks::None, None);
+    let sent = produced_event(1, 1, 0, 2, Acks::None, None);
     assert_eq!(
         anomaly_kinds(&[sent.clone(), log(3, 3, &[record_run(0, 1, 0, 1), record_run(2, 1, 1, 1)])]),
         [AnomalyKind::OffsetGap]
@@ -249,21 +255,30 @@ fn offset_gap_is_detected() {
 #[test]
 fn read_beyond_high_watermark_is_detected() {
     assert_eq!(
-        anomaly_kinds(&[sent(1, 1, 0, 2, Acks::None, None), read(3, 1, &[record_run(0, 1, 0, 2)])]),
+        anomaly_kinds(&[produced_event(1, 1, 0, 2, Acks::None, None), read(3, 1, &[record_run(0, 1, 0, 2)])]),
         [AnomalyKind::BeyondHighWatermark]
     );
 }
 
 #[test]
 fn end_offset_regression_is_detected() {
-    assert_eq!(anomaly_kinds(&[latest(1, 5), latest(3, 4)]), [AnomalyKind::EndOffsetRegressed]);
-    assert_eq!(anomaly_kinds(&[read(1, 5, &[]), latest(3, 4)]), [AnomalyKind::EndOffsetRegressed]);
-    assert_eq!(anomaly_kinds(&[sent(1, 0, 0, 2, Acks::All, Some(0)), latest(3, 1)]), [AnomalyKind::EndOffsetRegressed]);
+    assert_eq!(
+        anomaly_kinds(&[latest_offset_event(1, 5), latest_offset_event(3, 4)]),
+        [AnomalyKind::EndOffsetRegressed]
+    );
+    assert_eq!(anomaly_kinds(&[read(1, 5, &[]), latest_offset_event(3, 4)]), [AnomalyKind::EndOffsetRegressed]);
+    assert_eq!(
+        anomaly_kinds(&[produced_event(1, 0, 0, 2, Acks::All, Some(0)), latest_offset_event(3, 1)]),
+        [AnomalyKind::EndOffsetRegressed]
+    );
     // Concurrent operations may be ordered either way, and `acks=1` guarantees nothing about visibility.
-    assert_eq!(anomaly_kinds(&[latest(1, 5), Event::LatestOffset { span: span(2, 9), partition: 0, offset: 4 }]), []);
-    assert_eq!(anomaly_kinds(&[sent(1, 1, 0, 2, Acks::Leader, Some(0)), latest(3, 1)]), []);
+    assert_eq!(
+        anomaly_kinds(&[latest_offset_event(1, 5), Event::LatestOffset { span: span(2, 9), partition: 0, offset: 4 }]),
+        []
+    );
+    assert_eq!(anomaly_kinds(&[produced_event(1, 1, 0, 2, Acks::Leader, Some(0)), latest_offset_event(3, 1)]), []);
     let elsewhere = Event::LatestOffset { span: span(3, 4), partition: 1, offset: 4 };
-    assert_eq!(anomaly_kinds(&[latest(1, 5), elsewhere]), []);
+    assert_eq!(anomaly_kinds(&[latest_offset_event(1, 5), elsewhere]), []);
 }
 
 #[test]
@@ -337,9 +352,9 @@ fn any_corruption_of_valid_history_is_detected() {
 
 #[test]
 fn cluster_allows_lower_end_in_fetch_but_not_in_list_offsets() {
-    let acked = sent(1, 0, 0, 2, Acks::All, Some(0));
+    let acked = produced_event(1, 0, 0, 2, Acks::All, Some(0));
     let fetched = [acked.clone(), read(3, 0, &[])];
     assert!(check(&fetched).has(AnomalyKind::EndOffsetRegressed));
     assert_eq!(check_cluster(&fetched).anomalies, []);
-    assert!(check_cluster(&[acked, latest(3, 0)]).has(AnomalyKind::EndOffsetRegressed));
+    assert!(check_cluster(&[acked, latest_offset_event(3, 0)]).has(AnomalyKind::EndOffsetRegressed));
 }

@@ -61,7 +61,7 @@ fn check_record_run(partition: i32, known: &mut Partition, run: &RecordRun, repo
         }
         let first = *known.offset_by_value.entry(value).or_insert(offset);
         if first != offset {
-            report.duplicated += 1;
+            report.duplicated_records += 1;
             report
                 .add(AnomalyKind::Duplicate, || format!("partition {partition}: {value:?} at {first} and at {offset}"));
         }

@@ -3,7 +3,7 @@
 //! It has one operation in flight at a time. If the outcome of a change is unknown, it completes a barrier change and
 //! then describes the topics, which must match the state either before or after the uncertain change.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick_random};
 use crate::model::{Change, Key, Topic};
 use crate::topics::{LEDGER_TOPIC, tiered_configs};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
@@ -98,7 +98,7 @@ impl Admin {
     }
 
     fn random_change(&mut self, cx: &SimClientContext<'_>) -> Option<Change> {
-        let name = (*pick(&mut self.rng, &NAMES)?).to_owned();
+        let name = (*pick_random(&mut self.rng, &NAMES)?).to_owned();
         let Some(topic) = cx.model.topics.get(&name) else {
             let mut configs = BTreeMap::new();
             if self.rng.below(3) == 0 {
@@ -185,7 +185,7 @@ impl Admin {
         let all: Vec<(String, Key)> = topics
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
             .collect();
-        let Some((name, key)) = pick(&mut self.rng, &all).cloned() else { return };
+        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
         let log = cx.model.log(key);
         let deletable = log.max_seen_high_watermark() - log.log_start();
         let offset = log.log_start() + self.rng.below(deletable.unsigned_abs() / 2 + 1) as i64;
@@ -229,7 +229,7 @@ impl Admin {
                 // Too few brokers are currently available.
                 | ErrorCode::InvalidReplicationFactor,
             ) if cx.is_cluster => self.mark_outcome_unknown(),
-            other => cx.model.violation(format!("{change:?} failed with {other:?}")),
+            other => cx.model.record_violation(format!("{change:?} failed with {other:?}")),
         }
     }
 
@@ -263,7 +263,7 @@ impl Admin {
                     configs.find(|config| config.name == BARRIER_CONFIG).and_then(|config| config.value.clone());
                 self.is_barrier_applied = value.as_deref() == Some(&*self.barrier_value());
             }
-            Err(reason) => cx.model.violation(reason),
+            Err(reason) => cx.model.record_violation(reason),
         }
     }
 
@@ -279,7 +279,7 @@ impl Admin {
     fn on_metadata_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         let response = match decode::<MetadataRequest<'_>>(frame, version) {
             Ok(response) => response,
-            Err(reason) => return cx.model.violation(reason),
+            Err(reason) => return cx.model.record_violation(reason),
         };
         let mut topics = BTreeMap::new();
         for topic in response.topics.iter().filter(|topic| !topic.is_internal) {
@@ -303,7 +303,7 @@ impl Admin {
     ) {
         let response = match decode::<DescribeConfigsRequest<'_>>(frame, version) {
             Ok(response) => response,
-            Err(reason) => return cx.model.violation(reason),
+            Err(reason) => return cx.model.record_violation(reason),
         };
         for result in &response.results {
             let Some(topic) = topics.get_mut(&*result.resource_name) else { continue };
@@ -334,25 +334,27 @@ impl Admin {
         };
         match result {
             Ok(Some((code, id))) => self.on_change_result(cx, change, code, id),
-            Ok(None) => cx.model.violation(format!("the response to {change:?} is missing its topic")),
-            Err(reason) => cx.model.violation(reason),
+            Ok(None) => cx.model.record_violation(format!("the response to {change:?} is missing its topic")),
+            Err(reason) => cx.model.record_violation(reason),
         }
     }
 
     fn on_delete_records(&mut self, cx: &mut SimClientContext<'_>, key: Key, offset: i64, frame: &[u8], version: i16) {
         let response = match decode::<DeleteRecordsRequest<'_>>(frame, version) {
             Ok(response) => response,
-            Err(reason) => return cx.model.violation(reason),
+            Err(reason) => return cx.model.record_violation(reason),
         };
         let Some(partition) = response.topics.first().and_then(|topic| topic.partitions.first()) else {
-            return cx.model.violation("the DeleteRecords response is missing its partition".to_owned());
+            return cx.model.record_violation("the DeleteRecords response is missing its partition".to_owned());
         };
         match ErrorCode::from_code(partition.error_code) {
             Some(ErrorCode::None) => {
                 cx.model.counts.deletions += 1;
                 if partition.low_watermark < offset {
                     let low = partition.low_watermark;
-                    return cx.model.violation(format!("DeleteRecords before {offset} left the log start at {low}"));
+                    return cx
+                        .model
+                        .record_violation(format!("DeleteRecords before {offset} left the log start at {low}"));
                 }
                 cx.model.log(key).deleted(partition.low_watermark);
             }
@@ -360,7 +362,7 @@ impl Admin {
             code if is_stale_metadata_error(cx, code) => {}
             // A new leader's high watermark takes time to catch up.
             Some(ErrorCode::OffsetOutOfRange) if cx.is_cluster => {}
-            other => cx.model.violation(format!("DeleteRecords before {offset} failed with {other:?}")),
+            other => cx.model.record_violation(format!("DeleteRecords before {offset} failed with {other:?}")),
         }
     }
 }
@@ -368,7 +370,7 @@ impl Admin {
 impl Client for Admin {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(400) as i64);
@@ -400,7 +402,7 @@ impl Client for Admin {
                 Ok(response) => {
                     self.is_barrier_done = response.responses.iter().all(|resource| resource.error_code == 0)
                 }
-                Err(reason) => cx.model.violation(reason),
+                Err(reason) => cx.model.record_violation(reason),
             },
             SentRequest::BarrierCheck => self.on_barrier_check(cx, frame, version),
             SentRequest::Topics => self.on_metadata_response(cx, frame, version),

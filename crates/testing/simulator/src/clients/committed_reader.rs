@@ -31,8 +31,8 @@ pub(crate) fn committed(data: &PartitionData<'_>, position: i64) -> Result<(Vec<
     for batch in Batches::new(bytes).map_while(Result::ok) {
         batch.verify_crc().map_err(|error| format!("invalid batch at offset {}: {error}", batch.header.base_offset))?;
         next = next.max(batch.header.last_offset().0 + 1);
-        while let Some(started) = ended.pop_if(|aborted| aborted.first_offset <= batch.header.last_offset().0) {
-            aborted.insert(started.producer_id);
+        while let Some(txn) = ended.pop_if(|aborted| aborted.first_offset <= batch.header.last_offset().0) {
+            aborted.insert(txn.producer_id);
         }
         let producer = batch.header.producer_id.0;
         let is_aborted = batch.header.is_transactional() && aborted.contains(&producer);
@@ -89,7 +89,9 @@ impl ReadCommittedConsumer {
             Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower) => return,
             code if is_stale_metadata_error(cx, code) => return,
             other => {
-                return cx.model.violation(format!("Fetch of the ledger topic at {position} failed with {other:?}"));
+                return cx
+                    .model
+                    .record_violation(format!("Fetch of the ledger topic at {position} failed with {other:?}"));
             }
         }
         match committed(data, position) {
@@ -102,7 +104,7 @@ impl ReadCommittedConsumer {
                     self.next_partition(partitions);
                 }
             }
-            Err(reason) => cx.model.violation(format!("ledger partition {partition} at {position}: {reason}")),
+            Err(reason) => cx.model.record_violation(format!("ledger partition {partition} at {position}: {reason}")),
         }
     }
 }
@@ -110,7 +112,7 @@ impl ReadCommittedConsumer {
 impl Client for ReadCommittedConsumer {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.disconnect || cx.is_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.should_disconnect || cx.is_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(30) as i64);
@@ -123,15 +125,15 @@ impl Client for ReadCommittedConsumer {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, request)) = self.in_flight.next() else { return };
+        let Some((version, context)) = self.in_flight.next() else { return };
         match decode::<FetchRequest<'_>>(frame, version) {
             Ok(response) => match response.responses.first().and_then(|topic| topic.partitions.first()) {
-                Some(data) => self.on_partition_data(cx, request, data),
-                None => {
-                    cx.model.violation("the Fetch response for the ledger topic is missing its partition".to_owned())
-                }
+                Some(data) => self.on_partition_data(cx, context, data),
+                None => cx
+                    .model
+                    .record_violation("the Fetch response for the ledger topic is missing its partition".to_owned()),
             },
-            Err(reason) => cx.model.violation(reason),
+            Err(reason) => cx.model.record_violation(reason),
         }
     }
 

@@ -1,6 +1,6 @@
 //! A consumer that reads all partitions from the beginning using a fetch session, and occasionally sends ListOffsets.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick_random};
 use crate::model::{Key, OffsetLowerBounds, RiskyScenario};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
@@ -117,7 +117,7 @@ impl Consumer {
     /// Fetches a single partition, because each may have a different leader.
     fn fetch_one_partition(&mut self, cx: &mut SimClientContext<'_>) {
         let all: Vec<(Key, i64)> = self.positions.iter().map(|(key, position)| (*key, *position)).collect();
-        let Some((key, position)) = pick(&mut self.rng, &all).copied() else { return };
+        let Some((key, position)) = pick_random(&mut self.rng, &all).copied() else { return };
         let request = FetchRequest {
             max_wait_ms: self.rng.below(500) as i32,
             min_bytes: 1 + self.rng.below(3_000) as i32,
@@ -138,7 +138,7 @@ impl Consumer {
         let all: Vec<(String, Key)> = topics
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
             .collect();
-        let Some((name, key)) = pick(&mut self.rng, &all).cloned() else { return };
+        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
         let time = if self.rng.below(2) == 0 { LATEST_TIMESTAMP } else { EARLIEST_TIMESTAMP };
         let request = ListOffsetsRequest {
             replica_id: -1,
@@ -175,7 +175,7 @@ impl Consumer {
                 // The session was lost along with the node.
                 return self.reset_session();
             }
-            other => return cx.model.violation(format!("Fetch failed with {other:?}")),
+            other => return cx.model.record_violation(format!("Fetch failed with {other:?}")),
         }
         self.session = if response.session_id == 0 { (0, 0) } else { (response.session_id, self.session.1 + 1) };
         if response.session_id == 0 {
@@ -186,7 +186,9 @@ impl Consumer {
                 let key = (topic.topic_id, data.partition_index);
                 match requested.get(&key) {
                     Some((position, floor)) => self.on_partition_data(cx, key, *position, *floor, data),
-                    None => cx.model.violation(format!("the Fetch response contains {key:?}, which was not requested")),
+                    None => cx
+                        .model
+                        .record_violation(format!("the Fetch response contains {key:?}, which was not requested")),
                 }
             }
         }
@@ -211,7 +213,7 @@ impl Consumer {
             Some(ErrorCode::KafkaStorageError) => return self.reset_session(),
             code if is_stale_metadata_error(cx, code) => return,
             Some(ErrorCode::CorruptMessage) if cx.model.is_corrupt => return self.reset_session(),
-            other => return cx.model.violation(format!("Fetch of {key:?} at {position} failed with {other:?}")),
+            other => return cx.model.record_violation(format!("Fetch of {key:?} at {position} failed with {other:?}")),
         }
         let records = match &data.records {
             Records::Bytes(bytes) => read(bytes, position),
@@ -228,7 +230,9 @@ impl Consumer {
                 }
             }
             Err(reason) if cx.model.is_corrupt => drop(reason),
-            Err(reason) => cx.model.violation(format!("{} {key:?} at {position}: {reason}", self.in_flight.name)),
+            Err(reason) => {
+                cx.model.record_violation(format!("{} {key:?} at {position}: {reason}", self.in_flight.name))
+            }
         }
     }
 
@@ -237,7 +241,7 @@ impl Consumer {
         let log = cx.model.log(key);
         if position >= log.delete_records_offset && !log.has_retention && !log.is_being_deleted && !cx.model.is_corrupt
         {
-            cx.model.violation(format!(
+            cx.model.record_violation(format!(
                 "{key:?}: offset {position} is out of range, although the consumer had read up to it"
             ));
         }
@@ -265,10 +269,10 @@ impl Consumer {
                 };
                 cx.model.check(found.map_err(|reason| format!("ListOffsets of {key:?}: {reason}")));
             }
-            Some(ErrorCode::OffsetNotAvailable) => cx.model.scenarios.counts.record(RiskyScenario::NotReady),
+            Some(ErrorCode::OffsetNotAvailable) => cx.model.scenarios.counts.record(RiskyScenario::NewLeaderNotReady),
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_stale_metadata_error(cx, code) => {}
-            other => cx.model.violation(format!("ListOffsets of {key:?} failed with {other:?}")),
+            other => cx.model.record_violation(format!("ListOffsets of {key:?} failed with {other:?}")),
         }
     }
 }
@@ -295,7 +299,7 @@ pub(crate) fn read(bytes: &[u8], position: i64) -> Result<Vec<(i64, u64)>, Strin
 impl Client for Consumer {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.disconnect || cx.is_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.should_disconnect || cx.is_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(20) as i64);
@@ -307,16 +311,16 @@ impl Client for Consumer {
         match sent {
             SentRequest::Fetch(requested) => match decode::<FetchRequest<'_>>(frame, version) {
                 Ok(response) => self.fetched(cx, &requested, &response),
-                Err(reason) => cx.model.violation(reason),
+                Err(reason) => cx.model.record_violation(reason),
             },
             SentRequest::Offsets { key, time, lower_bound } => match decode::<ListOffsetsRequest<'_>>(frame, version) {
                 Ok(response) => match response.topics.first().and_then(|topic| topic.partitions.first()) {
                     Some(listed) => {
                         self.on_listed_offset(cx, key, time, lower_bound, (listed.error_code, listed.offset))
                     }
-                    None => cx.model.violation("the ListOffsets response is missing its partition".to_owned()),
+                    None => cx.model.record_violation("the ListOffsets response is missing its partition".to_owned()),
                 },
-                Err(reason) => cx.model.violation(reason),
+                Err(reason) => cx.model.record_violation(reason),
             },
         }
     }

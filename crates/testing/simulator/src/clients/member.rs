@@ -87,7 +87,7 @@ fn committed(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, handle: 
     let response = match decode::<OffsetCommitRequest<'_>>(frame, version) {
         Ok(response) => response,
         Err(reason) => {
-            cx.model.violation(reason);
+            cx.model.record_violation(reason);
             return None;
         }
     };
@@ -95,7 +95,7 @@ fn committed(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, handle: 
     let code = code.and_then(ErrorCode::from_code);
     match code {
         Some(ErrorCode::None) => {
-            cx.model.counts.commits += 1;
+            cx.model.counts.offset_commits += 1;
             cx.model.groups.on_commit_acked(handle, cx.step);
         }
         Some(
@@ -105,7 +105,7 @@ fn committed(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, handle: 
             | ErrorCode::CoordinatorLoadInProgress,
         ) => cx.model.groups.on_commit_rejected(handle),
         Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::KafkaStorageError) => {}
-        other => cx.model.violation(format!("OffsetCommit failed with {other:?}")),
+        other => cx.model.record_violation(format!("OffsetCommit failed with {other:?}")),
     }
     code
 }
@@ -120,15 +120,15 @@ pub(crate) fn on_offset_fetch(
 ) {
     let response = match decode::<OffsetFetchRequest<'_>>(frame, version) {
         Ok(response) => response,
-        Err(reason) => return cx.model.violation(reason),
+        Err(reason) => return cx.model.record_violation(reason),
     };
     let Some(found) = response.groups.first() else {
-        return cx.model.violation("the OffsetFetch response is missing its group".to_owned());
+        return cx.model.record_violation("the OffsetFetch response is missing its group".to_owned());
     };
     match ErrorCode::from_code(found.error_code) {
         Some(ErrorCode::None) => {}
         code if is_retriable(code) => return,
-        other => return cx.model.violation(format!("OffsetFetch failed with {other:?}")),
+        other => return cx.model.record_violation(format!("OffsetFetch failed with {other:?}")),
     }
     for partition in found.topics.iter().flat_map(|topic| &topic.partitions) {
         let tag = partition.metadata.as_deref().unwrap_or_default();
@@ -279,7 +279,7 @@ impl Member {
             Some(ErrorCode::UnknownMemberId) => self.id.clear(),
             Some(ErrorCode::IllegalGeneration | ErrorCode::KafkaStorageError) => {}
             code if is_retriable(code) => {}
-            other => cx.model.violation(format!("{api} failed with {other:?}")),
+            other => cx.model.record_violation(format!("{api} failed with {other:?}")),
         }
         self.state = State::Unjoined;
         self.idle_until = cx.now.plus_millis(self.rng.below(200) as i64);
@@ -303,7 +303,7 @@ impl Member {
 impl Client for Member {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until || partitions(cx) == 0 {
+        if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until || partitions(cx) == 0 {
             return;
         }
         match std::mem::replace(&mut self.state, State::Unjoined) {
@@ -321,18 +321,18 @@ impl Client for Member {
         let code = match sent {
             SentRequest::Join => match decode::<JoinGroupRequest<'_>>(frame, version) {
                 Ok(response) => return self.on_join_response(cx, &response),
-                Err(reason) => return cx.model.violation(reason),
+                Err(reason) => return cx.model.record_violation(reason),
             },
             SentRequest::Sync(generation) => match decode::<SyncGroupRequest<'_>>(frame, version) {
                 Ok(response) if response.error_code == 0 => {
                     return self.on_sync_response(cx, generation, &response.assignment);
                 }
                 Ok(response) => ErrorCode::from_code(response.error_code),
-                Err(reason) => return cx.model.violation(reason),
+                Err(reason) => return cx.model.record_violation(reason),
             },
             SentRequest::Heartbeat => match decode::<HeartbeatRequest<'_>>(frame, version) {
                 Ok(response) => ErrorCode::from_code(response.error_code),
-                Err(reason) => return cx.model.violation(reason),
+                Err(reason) => return cx.model.record_violation(reason),
             },
             SentRequest::Leave => {
                 self.id.clear();
@@ -384,7 +384,7 @@ impl Client for SimOffsetCommitter {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
         let count = partitions(cx);
-        if cx.disconnect || cx.is_ending || self.in_flight.len() > 1 || cx.now < self.idle_until || count == 0 {
+        if cx.should_disconnect || cx.is_ending || self.in_flight.len() > 1 || cx.now < self.idle_until || count == 0 {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(100) as i64);

@@ -1,7 +1,7 @@
 //! A producer. With idempotence, it keeps up to five batches in flight and, like Kafka's clients, retries them in order
 //! with the same sequence numbers until they are acknowledged. Without idempotence, it sends each batch once.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, pick};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, pick_random};
 use crate::model::Key;
 use crate::negative_controls::Control;
 use crate::options::Options;
@@ -34,7 +34,7 @@ struct Batch {
     /// The number of node process exits before the batch was created.
     prior_node_exits: u64,
     /// The disk space shortage marker at the time the batch was created.
-    disk_full_mark: u64,
+    low_disk_marker: u64,
 }
 
 enum SentRequest {
@@ -65,7 +65,7 @@ impl Producer {
     pub(crate) fn new(client_index: usize, options: &Options, mut rng: SeededRng) -> Producer {
         let is_cluster = options.nodes > 1;
         let idempotent = rng.below(3) != 0;
-        let version = if options.has_old_producers() { VERSIONS[rng.below(2) as usize] } else { VERSIONS[0] };
+        let version = if options.allows_old_produce_versions() { VERSIONS[rng.below(2) as usize] } else { VERSIONS[0] };
         let acks = match rng.below(8) {
             _ if is_cluster => -1,
             0 if !idempotent => 0,
@@ -97,7 +97,7 @@ impl Producer {
         let all: Vec<(String, Key)> = topics
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
             .collect();
-        let (topic, key) = pick(&mut self.rng, &all)?.clone();
+        let (topic, key) = pick_random(&mut self.rng, &all)?.clone();
         let count = 1 + self.rng.below(4) as usize;
         let values: Vec<u64> = (0..count).map(|_| cx.model.next_value()).collect();
         let named = self.id.filter(|_| cx.control != Some(Control::NotDeduplicated));
@@ -131,7 +131,7 @@ impl Producer {
             is_retry: false,
             is_first_in_partition: cx.model.log(key).max_seen_high_watermark() == 0,
             prior_node_exits: cx.model.counts.process_exits(),
-            disk_full_mark: cx.model.low_disk_periods.mark(),
+            low_disk_marker: cx.model.low_disk_periods.marker(),
         })
     }
 
@@ -140,7 +140,7 @@ impl Producer {
             batch.bytes = self.retry_queue.back().map_or(batch.bytes, |newest| newest.bytes.clone());
         }
         if batch.is_retry {
-            cx.model.counts.retried += 1;
+            cx.model.counts.retried_batches += 1;
         }
         let acks = if cx.control == Some(Control::AckBeforeCommit) && batch.acks == -1 { 1 } else { batch.acks };
         let request = ProduceRequest {
@@ -188,18 +188,18 @@ impl Producer {
                 let is_deleted = cx.model.log(batch.key).is_being_deleted;
                 let is_unknown = matches!(code, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId));
                 if is_unknown && !is_deleted && !cx.is_cluster {
-                    cx.model.violation(format!("{code:?} for a partition of {}, which exists", batch.topic));
+                    cx.model.record_violation(format!("{code:?} for a partition of {}, which exists", batch.topic));
                 }
                 if self.idempotent && !is_deleted {
                     // Resend all in-flight batches in order on a new connection.
                     self.retry_queue.push_front(batch);
-                    cx.disconnect = true;
+                    cx.should_disconnect = true;
                 }
             }
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => self.on_out_of_order(cx, batch, response),
             other => {
                 let reason = format!("Produce to {:?} failed with {other:?}: {:?}", batch.key, response.error_message);
-                cx.model.violation(reason);
+                cx.model.record_violation(reason);
             }
         }
     }
@@ -213,7 +213,7 @@ impl Producer {
             log.on_acked_leader(base_offset, &batch.values)
         };
         if batch.is_retry && base_offset < floor {
-            cx.model.counts.duplicates += 1;
+            cx.model.counts.deduplicated_batches += 1;
         }
         if batch.acks == -1 {
             cx.model.counts.acked_batches += 1;
@@ -240,17 +240,17 @@ impl Producer {
             self.retry_queue.iter().any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
         // Batches for a topic that is being deleted are abandoned.
         let is_doomed = cx.model.log(batch.key).is_being_deleted;
-        let was_rejected = batch.is_retry && cx.model.low_disk_periods.occurred_since(batch.disk_full_mark);
+        let was_rejected = batch.is_retry && cx.model.low_disk_periods.occurred_since(batch.low_disk_marker);
         let is_forgotten = batch.is_retry && cx.model.counts.process_exits() > batch.prior_node_exits;
-        let came_too_early = cx.is_tiered && batch.is_retry && batch.is_first_in_partition;
-        let is_excused = is_doomed || was_rejected || came_too_early;
+        let is_tiered_first_retry = cx.is_tiered && batch.is_retry && batch.is_first_in_partition;
+        let is_excused = is_doomed || was_rejected || is_tiered_first_retry;
         if !earlier && batch.acks == -1 && !is_excused && !cx.model.is_corrupt && !cx.is_cluster {
             if is_forgotten {
                 cx.model.log(batch.key).assume_written(&batch.values);
             } else {
                 let reason =
                     format!("{:?}: a batch with the correct next sequence was rejected as out of order", batch.key);
-                cx.model.violation(format!("{reason}: {:?}", response.error_message));
+                cx.model.record_violation(format!("{reason}: {:?}", response.error_message));
             }
         }
         if earlier {
@@ -260,14 +260,14 @@ impl Producer {
             self.id = None;
             self.retry_queue.clear();
         }
-        cx.disconnect = true;
+        cx.should_disconnect = true;
     }
 }
 
 impl Client for Producer {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.now < self.backoff_until || cx.disconnect {
+        if cx.now < self.backoff_until || cx.should_disconnect {
             return;
         }
         if self.idempotent && self.id.is_none() {
@@ -309,16 +309,16 @@ impl Client for Producer {
                 }
                 Ok(response) => match ErrorCode::from_code(response.error_code) {
                     Some(ErrorCode::CoordinatorLoadInProgress) => self.back_off(cx),
-                    other => cx.model.violation(format!("InitProducerId failed with {other:?}")),
+                    other => cx.model.record_violation(format!("InitProducerId failed with {other:?}")),
                 },
-                Err(reason) => cx.model.violation(reason),
+                Err(reason) => cx.model.record_violation(reason),
             },
             SentRequest::Batch(batch) => match decode::<ProduceRequest<'_>>(frame, version) {
                 Ok(response) => match response.responses.first().and_then(|topic| topic.partition_responses.first()) {
                     Some(partition) => self.on_produce_response(cx, batch, partition),
-                    None => cx.model.violation("the Produce response is missing its partition".to_owned()),
+                    None => cx.model.record_violation("the Produce response is missing its partition".to_owned()),
                 },
-                Err(reason) => cx.model.violation(reason),
+                Err(reason) => cx.model.record_violation(reason),
             },
         }
     }

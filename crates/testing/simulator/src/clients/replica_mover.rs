@@ -1,7 +1,7 @@
 //! A client that moves replicas between brokers (AlterPartitionReassignments) and between a broker's log directories
 //! (AlterReplicaLogDirs). The moves must not affect the clients that produce and consume concurrently.
 
-use super::{Client, InFlightRequests, SimClientContext, decode, pick};
+use super::{Client, InFlightRequests, SimClientContext, decode, pick_random};
 use crate::model::Key;
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -57,7 +57,7 @@ impl SimReplicaMover {
     fn on_log_dir_response(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         let response = match decode::<AlterReplicaLogDirsRequest<'_>>(frame, version) {
             Ok(response) => response,
-            Err(reason) => return cx.model.violation(reason),
+            Err(reason) => return cx.model.record_violation(reason),
         };
         let code = response.results.first().and_then(|topic| topic.partitions.first()).map(|one| one.error_code);
         match code.and_then(ErrorCode::from_code) {
@@ -69,7 +69,7 @@ impl SimReplicaMover {
                 | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::UnknownTopicOrPartition,
             ) => {}
-            other => cx.model.violation(format!("a move to another log dir failed with {other:?}")),
+            other => cx.model.record_violation(format!("a move to another log dir failed with {other:?}")),
         }
     }
 
@@ -89,7 +89,7 @@ impl SimReplicaMover {
 impl Client for SimReplicaMover {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.is_ending || cx.disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.is_ending || cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(MAX_PAUSE_MS) as i64);
@@ -99,7 +99,7 @@ impl Client for SimReplicaMover {
             .iter()
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))));
         let all: Vec<(String, Key)> = partitions.collect();
-        let Some((name, key)) = pick(&mut self.rng, &all).cloned() else { return };
+        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
         if !cx.is_cluster || self.rng.below(3) == 0 {
             return self.move_to_dir(cx, name, key.1);
         }
@@ -121,7 +121,7 @@ impl Client for SimReplicaMover {
         let SentRequest::Nodes { key, replicas } = sent else { return Self::on_log_dir_response(cx, frame, version) };
         let response = match decode::<AlterPartitionReassignmentsRequest<'_>>(frame, version) {
             Ok(response) => response,
-            Err(reason) => return cx.model.violation(reason),
+            Err(reason) => return cx.model.record_violation(reason),
         };
         let partition = response.responses.first().and_then(|topic| topic.partitions.first());
         let code = partition.map_or(response.error_code, |partition| partition.error_code);
@@ -146,7 +146,7 @@ impl Client for SimReplicaMover {
             (other, replicas) => {
                 let message = partition.and_then(|partition| partition.error_message.as_deref());
                 let reason = format!("reassignment of {key:?} to {replicas:?} failed with {other:?}: {message:?}");
-                cx.model.violation(reason);
+                cx.model.record_violation(reason);
             }
         }
     }

@@ -1,6 +1,8 @@
 //! A share group member that acquires records and accepts, releases or rejects them.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick, read};
+use super::{
+    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick_random, read,
+};
 use crate::model::{Key, ShareFetchContext};
 use crate::negative_controls::Control;
 use protocol::messages::share_acknowledge_request::{self as acknowledge, ShareAcknowledgeRequest};
@@ -87,7 +89,7 @@ impl SimShareConsumer {
     fn on_heartbeat_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         let response = match decode::<ShareGroupHeartbeatRequest<'_>>(frame, version) {
             Ok(response) => response,
-            Err(reason) => return cx.model.violation(reason),
+            Err(reason) => return cx.model.record_violation(reason),
         };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
@@ -102,7 +104,7 @@ impl SimShareConsumer {
                 (self.next_heartbeat, self.needs_full_heartbeat) = (cx.now.plus_millis(20), true);
                 return;
             }
-            other => return cx.model.violation(format!("ShareGroupHeartbeat failed with {other:?}")),
+            other => return cx.model.record_violation(format!("ShareGroupHeartbeat failed with {other:?}")),
         }
         self.needs_full_heartbeat = false;
         self.epoch = response.member_epoch;
@@ -117,7 +119,7 @@ impl SimShareConsumer {
     fn fetch(&mut self, cx: &mut SimClientContext<'_>) {
         if self.session.is_none() || self.rng.below(10) == 0 {
             let open = self.assigned.iter().filter(|key| !self.empty.contains(key)).copied().collect::<Vec<_>>();
-            let Some(key) = pick(&mut self.rng, &open) else { return };
+            let Some(key) = pick_random(&mut self.rng, &open) else { return };
             self.session = Some((*key, 0));
             cx.model.share_group.leave(self.client_index, false);
         }
@@ -140,28 +142,28 @@ impl SimShareConsumer {
         };
         *epoch += 1;
         let end = cx.model.log(*key).max_seen_high_watermark();
-        let requested = ShareFetchContext { step: cx.step, sent_at: cx.now, epoch: cx.model.leader_epoch(*key), end };
-        self.in_flight.send(cx, 2, &request, SentRequest::Fetch(*key, requested));
+        let context = ShareFetchContext { step: cx.step, sent_at: cx.now, epoch: cx.model.leader_epoch(*key), end };
+        self.in_flight.send(cx, 2, &request, SentRequest::Fetch(*key, context));
     }
 
     fn fetched(
         &mut self,
         cx: &mut SimClientContext<'_>,
         key: Key,
-        request: ShareFetchContext,
+        context: ShareFetchContext,
         frame: &[u8],
         version: i16,
     ) {
         let response = match decode::<ShareFetchRequest<'_>>(frame, version) {
             Ok(response) => response,
-            Err(reason) => return cx.model.violation(reason),
+            Err(reason) => return cx.model.record_violation(reason),
         };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {
                 return self.reset_session(cx);
             }
-            other => return cx.model.violation(format!("ShareFetch failed with {other:?}")),
+            other => return cx.model.record_violation(format!("ShareFetch failed with {other:?}")),
         }
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         // The response omits unchanged partitions.
@@ -171,16 +173,16 @@ impl SimShareConsumer {
         }
         if data.error_code != 0 {
             let (code, message) = (ErrorCode::from_code(data.error_code), data.error_message.as_deref());
-            return cx.model.violation(format!("ShareFetch of {key:?} failed with {code:?}: {message:?}"));
+            return cx.model.record_violation(format!("ShareFetch of {key:?} failed with {code:?}: {message:?}"));
         }
-        self.on_partition_data(cx, key, request, &data);
+        self.on_partition_data(cx, key, context, &data);
     }
 
     fn on_partition_data(
         &mut self,
         cx: &mut SimClientContext<'_>,
         key: Key,
-        request: ShareFetchContext,
+        context: ShareFetchContext,
         data: &PartitionData<'_>,
     ) {
         let first = data.acquired_records.first().map_or(0, |acquired| acquired.first_offset);
@@ -190,35 +192,35 @@ impl SimShareConsumer {
         };
         let offsets: Vec<i64> = match records {
             Ok(records) => records.into_iter().map(|(offset, _)| offset).collect(),
-            Err(reason) => return cx.model.violation(format!("{} {key:?}: {reason}", self.in_flight.name)),
+            Err(reason) => return cx.model.record_violation(format!("{} {key:?}: {reason}", self.in_flight.name)),
         };
         for acquired in &data.acquired_records {
             let (first, last) = (acquired.first_offset, acquired.last_offset);
             if let Some(missing) = (first..=last).find(|offset| offsets.binary_search(offset).is_err()) {
-                return cx.model.violation(format!(
+                return cx.model.record_violation(format!(
                     "{key:?}: offset {missing} was acquired, but its record is not in the response"
                 ));
             }
             let moment = (cx.step, cx.now);
-            let delivered = cx.model.share_group.on_acquired(
+            let result = cx.model.share_group.on_acquired(
                 key,
                 (first, last, acquired.delivery_count),
                 self.client_index,
-                request,
+                context,
                 moment,
             );
-            cx.model.check(delivered.map_err(|reason| format!("share group, {key:?}: {reason}")));
+            cx.model.check(result.map_err(|reason| format!("share group, {key:?}: {reason}")));
             cx.model.counts.share_acquired += (last - first + 1).unsigned_abs();
             self.acquired.push((first, last));
-            self.acquired_epoch = request.epoch;
+            self.acquired_epoch = context.epoch;
         }
         // The first responses of a session may be sent before the leader has loaded the share-partition state.
-        let is_sure = request.sent_at >= cx.model.share_group.all_available_at()
+        let is_sure = context.sent_at >= cx.model.share_group.all_available_at()
             && self.session.is_some_and(|(_, epoch)| epoch > 3);
         if cx.is_ending && data.acquired_records.is_empty() && is_sure {
             // A slow share coordinator also causes empty responses, so keep fetching. A record that is never delivered
             // fails the run.
-            self.undelivered = cx.model.check_share_progress(key, request.end).err();
+            self.undelivered = cx.model.check_share_progress(key, context.end).err();
             if self.undelivered.is_none() {
                 self.empty.push(key);
                 self.session = None;
@@ -276,7 +278,7 @@ impl SimShareConsumer {
     ) {
         let response = match decode::<ShareAcknowledgeRequest<'_>>(frame, version) {
             Ok(response) => response,
-            Err(reason) => return cx.model.violation(reason),
+            Err(reason) => return cx.model.record_violation(reason),
         };
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let code = if response.error_code == 0 { data.map_or(0, |data| data.error_code) } else { response.error_code };
@@ -296,7 +298,7 @@ impl SimShareConsumer {
                 self.reset_session(cx)
             }
             code if is_retriable(cx, code) => self.reset_session(cx),
-            other => cx.model.violation(format!("ShareAcknowledge of {key:?} failed with {other:?}")),
+            other => cx.model.record_violation(format!("ShareAcknowledge of {key:?} failed with {other:?}")),
         }
     }
 
@@ -326,7 +328,7 @@ fn is_retriable(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
 impl Client for SimShareConsumer {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(20).cast_signed());
@@ -343,7 +345,7 @@ impl Client for SimShareConsumer {
         let Some((version, sent)) = self.in_flight.next() else { return };
         match sent {
             SentRequest::Heartbeat => self.on_heartbeat_response(cx, frame, version),
-            SentRequest::Fetch(key, request) => self.fetched(cx, key, request, frame, version),
+            SentRequest::Fetch(key, context) => self.fetched(cx, key, context, frame, version),
             SentRequest::Acknowledge(key, range, ack_type) => {
                 self.on_ack_response(cx, key, range, ack_type, frame, version)
             }
@@ -351,10 +353,10 @@ impl Client for SimShareConsumer {
     }
 
     fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
-        let loses_response = self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Fetch(..)));
+        let had_fetch_in_flight = self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Fetch(..)));
         self.needs_full_heartbeat = true;
         self.reset_session(cx);
-        cx.model.share_group.leave(self.client_index, loses_response);
+        cx.model.share_group.leave(self.client_index, had_fetch_in_flight);
     }
 
     fn pending_work(&self) -> Option<String> {

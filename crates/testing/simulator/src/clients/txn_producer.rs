@@ -152,7 +152,7 @@ impl SimTxnProducer {
         };
         self.in_flight.send(cx, 5, &request, SentRequest::End);
         // Occasionally disconnect before the response and retry on a new connection.
-        cx.disconnect |= self.rng.below(4) == 0;
+        cx.should_disconnect |= self.rng.below(4) == 0;
     }
 
     /// Sends the next request of the ongoing transaction.
@@ -181,7 +181,11 @@ impl SimTxnProducer {
         } else if is_retriable(code) {
             self.back_off(cx);
         } else {
-            cx.model.violation(format!("{}: InitProducerId failed with {:?}", self.id, ErrorCode::from_code(code)));
+            cx.model.record_violation(format!(
+                "{}: InitProducerId failed with {:?}",
+                self.id,
+                ErrorCode::from_code(code)
+            ));
         }
     }
 
@@ -202,12 +206,12 @@ impl SimTxnProducer {
                 | ErrorCode::UnknownProducerId,
             ) => {
                 current.should_commit = Some(false);
-                self.check_failure_is_valid(cx, code);
+                self.check_failure_is_expected(cx, code);
             }
             // As in Kafka, a leader may still contact a former coordinator that never saw this transactional ID.
             Some(ErrorCode::InvalidProducerIdMapping) if cx.is_cluster => current.should_commit = Some(false),
             _ if is_retriable(code) => self.back_off(cx),
-            other => cx.model.violation(format!("{}: Produce failed with {other:?}", self.id)),
+            other => cx.model.record_violation(format!("{}: Produce failed with {other:?}", self.id)),
         }
     }
 
@@ -228,24 +232,24 @@ impl SimTxnProducer {
                 | ErrorCode::InvalidTxnState
                 | ErrorCode::InvalidProducerIdMapping,
             ) => {
-                self.check_failure_is_valid(cx, code);
+                self.check_failure_is_expected(cx, code);
                 self.producer = None;
                 self.on_txn_complete(cx, number, false);
             }
             _ if is_retriable(code) => self.back_off(cx),
-            other => cx.model.violation(format!("{}: EndTxn failed with {other:?}", self.id)),
+            other => cx.model.record_violation(format!("{}: EndTxn failed with {other:?}", self.id)),
         }
     }
 
     /// Checks that a transaction failure is justified: the transaction timed out, or the producer was fenced.
-    fn check_failure_is_valid(&self, cx: &mut SimClientContext<'_>, code: i16) {
+    fn check_failure_is_expected(&self, cx: &mut SimClientContext<'_>, code: i16) {
         let Some(current) = &self.current else { return };
         // The coordinator uses the wall clock, which may have jumped forward and back.
         let latest = cx.now.plus_millis(cx.model.clock_jumps.max_forward_jump_ms(current.prior_clock_jumps));
         let is_late = latest >= current.started_at.plus_millis(i64::from(TIMEOUT_MS));
         if !is_late && !self.may_have_stale_init && !cx.had_disk_fault {
             let code = ErrorCode::from_code(code);
-            cx.model.violation(format!("{}: transaction {} failed with {code:?}", self.id, current.number));
+            cx.model.record_violation(format!("{}: transaction {} failed with {code:?}", self.id, current.number));
         }
     }
 
@@ -264,7 +268,7 @@ fn is_retriable(code: i16) -> bool {
 impl Client for SimTxnProducer {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.disconnect || self.in_flight.len() > 0 || cx.now < self.backoff_until {
+        if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.backoff_until {
             return;
         }
         match self.current.take() {

@@ -6,7 +6,7 @@ use crate::connection::SimConnection;
 use crate::machine::Machine;
 use crate::negative_controls::Control;
 use crate::trace::Trace;
-use network::{Address, PeerError, PeerExited, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
+use network::{Address, PeerError, PeerExitCallback, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
 use protocol::{ApiKey, frame};
@@ -44,7 +44,7 @@ impl PeerTransport for StandaloneNetwork {
         on_response(Err(PeerError::PeerExited));
     }
 
-    fn watch(&self, _address: &Address, _on_exit: PeerExited) -> WatchGuard {
+    fn watch(&self, _address: &Address, _on_exit: PeerExitCallback) -> WatchGuard {
         Box::new(())
     }
 }
@@ -64,7 +64,7 @@ impl PeerTransport for ProcessTransport {
         }
     }
 
-    fn watch(&self, address: &Address, on_exit: PeerExited) -> WatchGuard {
+    fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard {
         self.inner.watch(address, on_exit)
     }
 }
@@ -82,7 +82,7 @@ struct SimPeerRequest {
 struct LivenessWatch {
     from: usize,
     port: u16,
-    on_exit: PeerExited,
+    on_exit: PeerExitCallback,
     guard: Weak<()>,
     /// The earliest time of the next notification.
     next: Monotonic,
@@ -126,7 +126,7 @@ impl PeerTransport for SimPeerChannel {
         open(&self.mailbox).requests.push(question);
     }
 
-    fn watch(&self, address: &Address, on_exit: PeerExited) -> WatchGuard {
+    fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard {
         let watch = Arc::new(());
         let (guard, next) = (Arc::downgrade(&watch), Monotonic(0));
         let watched = LivenessWatch { from: self.from, port: address.port, on_exit, guard, next };
@@ -177,12 +177,12 @@ pub(crate) enum NetworkStep {
 impl NetworkStep {
     /// Encodes the step for the trace.
     pub(crate) fn trace_fields(self) -> [i64; 4] {
-        let entry =
+        let fields =
             |kind: i64, (from, channel, port): PeerConnectionKey| [kind, from as i64, channel as i64, i64::from(port)];
         match self {
-            NetworkStep::DeliverRequest(key) => entry(1, key),
-            NetworkStep::AdvanceResponse(key) => entry(2, key),
-            NetworkStep::ReceiveResponse(key) => entry(3, key),
+            NetworkStep::DeliverRequest(key) => fields(1, key),
+            NetworkStep::AdvanceResponse(key) => fields(2, key),
+            NetworkStep::ReceiveResponse(key) => fields(3, key),
             NetworkStep::DeliverLateFrame(at) => [4, at as i64, 0, 0],
         }
     }
@@ -193,7 +193,7 @@ impl NetworkStep {
 struct DelayedFetchResponses {
     machine: usize,
     /// When the node loses its leaderships, or `None` if it already has.
-    deposed_at: Option<Monotonic>,
+    loses_leadership_at: Option<Monotonic>,
     released_at: Monotonic,
 }
 
@@ -256,10 +256,10 @@ impl SimNetwork {
             let link = line.connection.as_ref();
             let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to));
             let can_advance = link.is_some_and(SimConnection::can_advance);
-            let is_held = key.1 == FIRST_APP_CHANNEL + ApiKey::Fetch as usize
-                && self.delayed_fetches.is_some_and(|entry| entry.machine == to);
+            let is_delayed = key.1 == FIRST_APP_CHANNEL + ApiKey::Fetch as usize
+                && self.delayed_fetches.is_some_and(|delayed| delayed.machine == to);
             let receive =
-                !is_held && link.is_some_and(|link| (link.has_reply() || link.is_finished()) && arrives(to, from));
+                !is_delayed && link.is_some_and(|link| (link.has_reply() || link.is_finished()) && arrives(to, from));
             let hops = [
                 (deliver, NetworkStep::DeliverRequest(key)),
                 (can_advance, NetworkStep::AdvanceResponse(key)),
@@ -277,7 +277,7 @@ impl SimNetwork {
         match hop {
             NetworkStep::DeliverRequest(key) => {
                 if let Some(link) = self.connections.get_mut(&key).and_then(|line| line.connection.as_mut()) {
-                    link.deliver(trace);
+                    link.deliver_request(trace);
                 }
             }
             NetworkStep::AdvanceResponse(key) => {
@@ -288,7 +288,7 @@ impl SimNetwork {
             NetworkStep::ReceiveResponse(key) => self.receive_response(key),
             NetworkStep::DeliverLateFrame(at) => {
                 if let Some((_, link)) = self.late_connections.get_mut(at) {
-                    link.deliver(trace);
+                    link.deliver_request(trace);
                     self.late_connections.retain(|(_, link)| link.has_frame());
                 }
             }
@@ -297,7 +297,7 @@ impl SimNetwork {
 
     fn receive_response(&mut self, conn_key: PeerConnectionKey) {
         let Some(line) = self.connections.get_mut(&conn_key) else { return };
-        let Some(frame) = line.connection.as_mut().and_then(SimConnection::receive) else {
+        let Some(frame) = line.connection.as_mut().and_then(SimConnection::receive_response) else {
             return self.end(conn_key, &PeerError::Disconnected("the connection was closed".to_owned()));
         };
         let InFlightPeerRequest { key, version, on_response, .. } =
@@ -337,11 +337,11 @@ impl SimNetwork {
             self.connections.iter().filter(|(_, line)| is_over(line)).map(|(key, _)| *key).collect();
         expired.into_iter().for_each(|key| self.end(key, &PeerError::TimedOut));
         self.notify_watchers(now, machines);
-        self.delayed_fetches.take_if(|held| held.released_at <= now);
-        if let Some(held) = &mut self.delayed_fetches
-            && held.deposed_at.take_if(|at| *at <= now).is_some()
+        self.delayed_fetches.take_if(|delayed| delayed.released_at <= now);
+        if let Some(delayed) = &mut self.delayed_fetches
+            && delayed.loses_leadership_at.take_if(|at| *at <= now).is_some()
         {
-            let machine = held.machine;
+            let machine = delayed.machine;
             self.report_false_exit(machine);
         }
         loop {
@@ -420,7 +420,8 @@ impl SimNetwork {
     /// Delays a node's Fetch responses to applications and moves its leaderships, so that the responses arrive from a
     /// former leader.
     pub(crate) fn delay_fetch_responses(&mut self, machine: usize, deposed_at: Monotonic, released_at: Monotonic) {
-        self.delayed_fetches = Some(DelayedFetchResponses { machine, deposed_at: Some(deposed_at), released_at });
+        self.delayed_fetches =
+            Some(DelayedFetchResponses { machine, loses_leadership_at: Some(deposed_at), released_at });
     }
 
     /// Handles the exit of a machine's process. Its peers see their connections close, unless the machine is powered

@@ -30,9 +30,9 @@ struct AcknowledgedRecords {
     end: i64,
     /// Later acknowledged end offsets, each with the metadata high watermark at that time. An older image may list a
     /// node that had already left the ISR.
-    pending_ends: VecDeque<(Offset, i64)>,
+    pending_end_offsets: VecDeque<(Offset, i64)>,
     /// The highest durable end offset that each machine has reached.
-    durable_ends: BTreeMap<usize, Offset>,
+    durable_end_offsets: BTreeMap<usize, Offset>,
     /// Whether the partition has ever had only one replica.
     had_single_replica: bool,
 }
@@ -79,7 +79,7 @@ impl ReplicationInvariants {
     ) -> Result<(), String> {
         let key = (view.topic_id, view.partition.partition.0);
         let promised = self.partitions.entry(key).or_default();
-        let durable = promised.durable_ends.entry(at).or_default();
+        let durable = promised.durable_end_offsets.entry(at).or_default();
         *durable = view.durable_end.max(*durable);
         let Some((_, image)) = self.images.last_key_value() else { return Ok(()) };
         let Some(newest) = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1)) else { return Ok(()) };
@@ -111,9 +111,9 @@ impl ReplicationInvariants {
     /// checked since the acknowledgement.
     pub(crate) fn check_acked_durability(&mut self, key: Key, end: i64) -> Result<(), String> {
         let promised = self.partitions.entry(key).or_default();
-        if end > promised.pending_ends.back().map_or(promised.end, |(_, last)| *last) {
-            promised.pending_ends.push_back((self.committed, end));
-            let disks = promised.durable_ends.values().filter(|durable| durable.0 >= end).count();
+        if end > promised.pending_end_offsets.back().map_or(promised.end, |(_, last)| *last) {
+            promised.pending_end_offsets.push_back((self.committed, end));
+            let disks = promised.durable_end_offsets.values().filter(|durable| durable.0 >= end).count();
             // A sync that completes after its topic was deleted still acknowledges records, but no node reports that
             // replica.
             let exists = self.images.last_key_value().is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
@@ -124,7 +124,7 @@ impl ReplicationInvariants {
             }
         }
         let published = self.images.last_key_value().map_or(Offset::ZERO, |(offset, _)| offset.plus(1));
-        while let Some((_, end)) = promised.pending_ends.pop_front_if(|(committed, _)| *committed <= published) {
+        while let Some((_, end)) = promised.pending_end_offsets.pop_front_if(|(committed, _)| *committed <= published) {
             promised.end = end;
         }
         Ok(())

@@ -82,9 +82,9 @@ impl HistoryRecorder {
         let report = history_checker::check_cluster(&self.events);
         // As in Kafka, an unknown producer may start at any sequence, so its second batch can be accepted after its
         // first was rejected. The producer then abandons the first batch.
-        match report.anomalies.iter().find(|anomaly| anomaly.kind != AnomalyKind::FirstSkipped) {
+        match report.anomalies.iter().find(|anomaly| anomaly.kind != AnomalyKind::SkippedFirstRecords) {
             Some(anomaly) => Err(format!("the history has an anomaly: {anomaly}")),
-            None => Ok(report.acked_all),
+            None => Ok(report.acks_all_records),
         }
     }
 }

@@ -93,7 +93,7 @@ impl LogModel {
     }
 
     /// Returns the end offset of the records acknowledged with acks=all.
-    pub(crate) fn acked_end(&self) -> i64 {
+    pub(crate) fn acked_end_offset(&self) -> i64 {
         self.acked_all.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 

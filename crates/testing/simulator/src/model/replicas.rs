@@ -14,15 +14,15 @@ pub(crate) struct ObservedLeaders {
     controllers: BTreeMap<i32, NodeId>,
     /// The epoch and machine of each partition's latest leader.
     leaders: BTreeMap<Key, (i32, usize)>,
-    elections: u64,
+    election_count: u64,
     /// The target replicas of each partition's last acknowledged reassignment.
     pub(crate) reassignments: BTreeMap<Key, Vec<i32>>,
 }
 
 impl ObservedLeaders {
     /// Returns the number of controller elections and partition leader elections so far.
-    pub(crate) fn elections(&self) -> (u64, u64) {
-        (self.controllers.len() as u64, self.elections)
+    pub(crate) fn election_counts(&self) -> (u64, u64) {
+        (self.controllers.len() as u64, self.election_count)
     }
 
     /// Returns a partition's latest leader epoch, or -1.
@@ -69,7 +69,7 @@ impl ObservedLeaders {
         }
         if epoch > newest {
             self.leaders.insert(key, (epoch, at));
-            self.elections += 1;
+            self.election_count += 1;
         }
         if view.log_end.0 < confirmed_end {
             let end = view.log_end;

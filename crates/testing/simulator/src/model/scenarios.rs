@@ -48,7 +48,7 @@ pub enum RiskyScenario {
     /// A node becomes a voter.
     VoterJoined,
     /// A newly elected coordinator or leader rejects a request because it is not ready yet.
-    NotReady,
+    NewLeaderNotReady,
 }
 
 /// All scenarios, in declaration order.
@@ -70,7 +70,7 @@ pub const ALL_SCENARIOS: [RiskyScenario; 18] = [
     RiskyScenario::ControllerResigned,
     RiskyScenario::ActiveControllerRemoved,
     RiskyScenario::VoterJoined,
-    RiskyScenario::NotReady,
+    RiskyScenario::NewLeaderNotReady,
 ];
 
 /// The number of occurrences of each scenario.

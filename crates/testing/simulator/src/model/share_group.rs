@@ -67,12 +67,12 @@ impl ShareGroupModel {
             if record.completed_step.is_some_and(|done| done < fetch.step) {
                 return Err(format!("offset {offset} was redelivered after it was accepted or rejected"));
             }
-            let is_held = |acquisition: &RecordAcquisition| {
+            let is_locked = |acquisition: &RecordAcquisition| {
                 let lasts =
                     now < acquisition.fetch.sent_at.plus_millis(LOCK_MS) && acquisition.fetch.epoch == fetch.epoch;
                 acquisition.member != member && acquisition.response_step < fetch.step && lasts
             };
-            if let Some(acquisition) = record.acquisition.filter(is_held) {
+            if let Some(acquisition) = record.acquisition.filter(is_locked) {
                 return Err(format!("offset {offset} is acquired by both members {} and {member}", acquisition.member));
             }
             record.acquisition = Some(RecordAcquisition { member, fetch, response_step: step });

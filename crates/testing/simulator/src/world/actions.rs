@@ -141,10 +141,10 @@ impl World {
     }
 
     fn add_disconnect_actions(&self, actions: &mut Vec<(u64, Action)>) {
-        actions.extend((0..self.abandoned.len()).map(|at| (1, Action::DeliverLateFrame(at))));
-        if self.options.faults.disconnects && !self.is_ending && !self.connections.is_empty() {
-            let client = (self.trace.steps() % self.connections.len() as u64) as usize;
-            if self.connections[client].is_open() && self.trace.steps().is_multiple_of(7) {
+        actions.extend((0..self.abandoned_connections.len()).map(|at| (1, Action::DeliverLateFrame(at))));
+        if self.options.faults.disconnects && !self.is_final_phase && !self.connections.is_empty() {
+            let client = (self.trace.step_count() % self.connections.len() as u64) as usize;
+            if self.connections[client].is_open() && self.trace.step_count().is_multiple_of(7) {
                 actions.push((1, Action::Disconnect(client)));
             }
         }
@@ -156,7 +156,7 @@ impl World {
             Action::DeliverRequest { client, node } => {
                 self.trace.record("deliver", [client as i64, node as i64, 0, 0]);
                 if let Some(link) = self.connections[client].connection_to(node) {
-                    link.deliver(&mut self.trace);
+                    link.deliver_request(&mut self.trace);
                 }
             }
             Action::AdvanceResponse { client, node_index } => {
@@ -238,18 +238,18 @@ impl World {
         let mut cx = SimClientContext {
             now: self.clock.monotonic(),
             wall_time: self.clock.wall(),
-            step: self.trace.steps(),
+            step: self.trace.step_count(),
             model: &mut self.model,
             outbox: &mut outbox,
-            disconnect: false,
-            is_ending: self.is_ending,
+            should_disconnect: false,
+            is_ending: self.is_final_phase,
             had_disk_fault: self.machines.iter().any(|machine| machine.disk.faults_triggered() > 0),
             is_cluster: self.machines.len() > 1,
             is_tiered: self.store.is_some(),
             control: self.options.control,
         };
         does(self.clients[client].as_mut(), &mut cx);
-        let disconnect = cx.disconnect;
+        let disconnect = cx.should_disconnect;
         if !outbox.is_empty() {
             self.trace.record("send", [client as i64, outbox.len() as i64, 0, 0]);
         }
@@ -268,7 +268,7 @@ impl World {
 
     /// Routes a client's frame to its destination node. Returns `false` if there is none.
     fn send(&mut self, client: usize, frame: Vec<u8>, expects_response: bool) -> bool {
-        let Some(at) = self.node_for(client, &frame) else { return false };
+        let Some(at) = self.route_request(client, &frame) else { return false };
         let Some(node) = &mut self.machines[at].node else { return false };
         self.connections[client].send(at, frame, expects_response, || SimConnection::new(node, client));
         true
@@ -309,8 +309,8 @@ impl World {
     /// Keeps abandoned connections whose frames may still arrive.
     pub(super) fn retain_abandoned(&mut self, routes: ClientConnections) {
         for (at, link) in routes.into_connections() {
-            if self.abandoned.len() < MAX_ABANDONED_CONNECTIONS && link.has_frame() {
-                self.abandoned.push((at, link));
+            if self.abandoned_connections.len() < MAX_ABANDONED_CONNECTIONS && link.has_frame() {
+                self.abandoned_connections.push((at, link));
             }
         }
     }

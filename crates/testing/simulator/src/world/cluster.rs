@@ -121,7 +121,7 @@ impl Target {
 impl World {
     /// Returns the destination machine of a client's frame, based on the possibly stale metadata of a random ready
     /// broker. A client ignores metadata that is older than what it has already seen (KIP-320).
-    pub(super) fn node_for(&mut self, client: usize, frame: &[u8]) -> Option<usize> {
+    pub(super) fn route_request(&mut self, client: usize, frame: &[u8]) -> Option<usize> {
         if !self.is_cluster() {
             return Some(0);
         }
@@ -132,7 +132,7 @@ impl World {
         let target = Target::from_frame(frame).expect("the client's request should decode");
         if matches!(target, Target::Any) {
             return if [ADMIN, REPLICA_MOVER_CLIENT].contains(&client) {
-                self.node_for_change(client, at)
+                self.route_metadata_change(client, at)
             } else {
                 Some(at)
             };
@@ -147,7 +147,7 @@ impl World {
     }
 
     /// Returns the machine for the next request of a client that changes metadata. `any` is the default choice.
-    fn node_for_change(&mut self, client: usize, any: usize) -> Option<usize> {
+    fn route_metadata_change(&mut self, client: usize, any: usize) -> Option<usize> {
         let last = self.last_contacted.get(&client).copied();
         // The admin client stays with the same node, because another may have older metadata.
         let at = last
@@ -239,7 +239,7 @@ impl World {
     }
 
     /// Returns whether every controller is a voter with its current directory ID, and that voter set is committed.
-    pub(super) fn are_all_voters(&self) -> bool {
+    pub(super) fn all_controllers_are_voters(&self) -> bool {
         let disks = || self.machines[self.options.controllers()].iter().map(|machine| machine.directory);
         let mut quorums = self.machines.iter().filter_map(|machine| machine.node.as_ref()).map(SteppedNode::quorum);
         quorums.any(|quorum| {

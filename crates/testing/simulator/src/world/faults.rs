@@ -28,7 +28,7 @@ impl World {
         if self.is_cluster() {
             match self.scheduler_rng.below(13) {
                 0..=3 => return self.toggle_network_partition(at),
-                4 if faults.power_losses => return self.cluster_power_loss(),
+                4 if faults.power_losses => return self.inject_cluster_power_loss(),
                 5..=7 if self.options.has_disk_wipes() => return self.wipe_disk(at),
                 5 | 6 if self.options.has_dynamic_quorum() => return self.change_voters(at),
                 12 => return self.report_false_exit(at),
@@ -39,7 +39,7 @@ impl World {
             0..=3 if faults.power_losses => {
                 self.trace.record("power loss", [at as i64, 0, 0, 0]);
                 let left = self.machines[at].disk.crash();
-                self.power_loss(at, left);
+                self.inject_power_loss(at, left);
             }
             4..=8 if faults.power_losses => {
                 let operations = self.scheduler_rng.below(24);
@@ -89,18 +89,18 @@ impl World {
     }
 
     /// Cuts the power to all machines simultaneously.
-    fn cluster_power_loss(&mut self) {
+    fn inject_cluster_power_loss(&mut self) {
         self.trace.record("outage", [0; 4]);
         for at in 0..self.machines.len() {
             let left = self.machines[at].disk.crash();
-            self.power_loss(at, left);
+            self.inject_power_loss(at, left);
         }
     }
 
     /// Replaces a machine's disk with an empty one, if the quorum can tolerate it.
     fn wipe_disk(&mut self, at: usize) {
         let controllers = self.options.controllers();
-        if controllers.contains(&at) && (controllers.len() < 3 || !self.are_all_voters()) {
+        if controllers.contains(&at) && (controllers.len() < 3 || !self.all_controllers_are_voters()) {
             return;
         }
         self.trace.record("wipe", [at as i64, 0, 0, 0]);
@@ -168,11 +168,11 @@ impl World {
         }
     }
 
-    pub(super) fn power_loss(&mut self, at: usize, left: FaultyMemDisk) {
+    pub(super) fn inject_power_loss(&mut self, at: usize, left: FaultyMemDisk) {
         self.model.counts.power_losses += 1;
         self.break_connections(at, true);
         self.model.counts.disk_faults += self.machines[at].disk.faults_triggered();
-        self.machines[at].power_loss(left);
+        self.machines[at].lose_power(left);
         self.model.on_power_loss();
     }
 
@@ -191,40 +191,40 @@ impl World {
             }
         }
         self.break_connections(at, false);
-        if self.options.faults.power_losses && !self.is_ending && self.scheduler_rng.below(4) == 0 {
+        if self.options.faults.power_losses && !self.is_final_phase && self.scheduler_rng.below(4) == 0 {
             self.machines[at].disk.schedule_power_loss(self.scheduler_rng.below(40));
         }
         let stopped = self.machines[at].stop();
         if let Some(left) = self.machines[at].disk.take_crashed_disk() {
             self.trace.record("power loss during shutdown", [at as i64, 0, 0, 0]);
             self.model.counts.recovery_power_losses += 1;
-            return self.power_loss(at, left);
+            return self.inject_power_loss(at, left);
         }
         self.maybe_lose_page_cache(at);
         match stopped {
             Ok(()) => self.model.counts.clean_stops += 1,
             Err(_) if self.machines[at].had_disk_fault() || self.model.is_corrupt => {}
-            Err(reason) => self.model.violation(format!("the node failed to shut down cleanly: {reason}")),
+            Err(reason) => self.model.record_violation(format!("the node failed to shut down cleanly: {reason}")),
         }
     }
 
     /// Starts a machine's node. The power may be cut during recovery.
     pub(super) fn start(&mut self, at: usize) {
         self.trace.record("start", [at as i64, 0, 0, 0]);
-        let is_first = self.trace.steps() == 0;
+        let is_first = self.trace.step_count() == 0;
         let machine = &mut self.machines[at];
         machine.disk_faults_at_start = machine.disk.faults_triggered();
-        if self.options.faults.power_losses && !self.is_ending && self.scheduler_rng.below(4) == 0 && !is_first {
+        if self.options.faults.power_losses && !self.is_final_phase && self.scheduler_rng.below(4) == 0 && !is_first {
             machine.disk.schedule_power_loss(self.scheduler_rng.below(60));
         }
-        let started = machine.start(self.options.faults.missing_log_dirs && !self.is_ending && !is_first);
+        let started = machine.start(self.options.faults.missing_log_dirs && !self.is_final_phase && !is_first);
         if machine.is_missing_log_dir {
             self.trace.record("without a log dir", [at as i64, 0, 0, 0]);
         }
         if let Some(left) = machine.disk.take_crashed_disk() {
             self.trace.record("power loss during startup", [at as i64, 0, 0, 0]);
             self.model.counts.recovery_power_losses += 1;
-            return self.power_loss(at, left);
+            return self.inject_power_loss(at, left);
         }
         match started {
             Ok(()) => self.peer_network.on_process_start(at),
@@ -235,13 +235,13 @@ impl World {
                 self.model.low_disk_periods.end();
             }
             Err(_) if self.model.is_corrupt => self.cannot_continue = true,
-            Err(reason) => self.model.violation(format!("the node failed to start: {reason}")),
+            Err(reason) => self.model.record_violation(format!("the node failed to start: {reason}")),
         }
     }
 
     /// Breaks all connections to a node. Some of the responses that it has already sent still arrive.
     fn break_connections(&mut self, at: usize, is_dark: bool) {
-        self.abandoned.retain(|(to, _)| *to != at);
+        self.abandoned_connections.retain(|(to, _)| *to != at);
         for client in 0..self.connections.len() {
             if self.connections[client].connection_to(at).is_none() {
                 continue;

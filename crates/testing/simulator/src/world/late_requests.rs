@@ -10,14 +10,14 @@ impl World {
     /// Delivers the next frame of an abandoned connection, or drops the connection.
     pub(super) fn deliver_late_frame(&mut self, at: usize) {
         self.trace.record("late", [at as i64, 0, 0, 0]);
-        let (_, link) = &mut self.abandoned[at];
+        let (_, link) = &mut self.abandoned_connections[at];
         if let Some(bytes) = link.next_frame()
             && let Some((version, mut end)) = end_txn(bytes)
         {
             let epoch = self.model.transactions.epochs[end.transactional_id.as_ref()];
             // In every other run, delay the EndTxn until its producer's next transaction. This rarely happens by
             // chance.
-            if epoch == end.producer_epoch && self.options.seed.is_multiple_of(2) && !self.is_ending {
+            if epoch == end.producer_epoch && self.options.seed.is_multiple_of(2) && !self.is_final_phase {
                 return;
             }
             if self.options.control == Some(Control::EndTxnEpochIgnored) {
@@ -28,9 +28,9 @@ impl World {
             }
         }
         if link.has_frame() && self.network.below(8) != 0 {
-            link.deliver(&mut self.trace);
+            link.deliver_request(&mut self.trace);
         } else {
-            self.abandoned.swap_remove(at);
+            self.abandoned_connections.swap_remove(at);
         }
     }
 }

@@ -44,7 +44,7 @@ impl World {
             .await;
         match created {
             Ok(Some((0, id))) => self.model.transactions.topic = Some((id, 2)),
-            other => return self.model.violation(format!("failed to create topic {LEDGER_TOPIC}: {other:?}")),
+            other => return self.model.record_violation(format!("failed to create topic {LEDGER_TOPIC}: {other:?}")),
         }
         let coordinator_keys = vec![Cow::Borrowed("teller")];
         let request = FindCoordinatorRequest { key_type: 1, coordinator_keys, ..FindCoordinatorRequest::default() };
@@ -55,10 +55,10 @@ impl World {
             match found {
                 Ok(Some(0)) => return,
                 Ok(_) => self.run_background_once().await,
-                Err(reason) => return self.model.violation(reason),
+                Err(reason) => return self.model.record_violation(reason),
             }
         }
-        self.model.violation("no transaction coordinator was found".to_owned());
+        self.model.record_violation("no transaction coordinator was found".to_owned());
     }
 
     /// Checks that each key holds its last committed value. All transactions must have ended.
@@ -86,7 +86,9 @@ impl World {
                         at = next;
                     }
                     other => {
-                        return self.model.violation(format!("failed to read the ledger at offset {at}: {other:?}"));
+                        return self
+                            .model
+                            .record_violation(format!("failed to read the ledger at offset {at}: {other:?}"));
                     }
                 }
             }

@@ -24,12 +24,12 @@ pub(super) struct NodeObservation {
 /// The observed state of all machines, with `None` where no node is running.
 pub(super) struct NodeObservations {
     by_machine: Vec<Option<NodeObservation>>,
-    passes_due: u8,
+    remaining_passes: u8,
 }
 
 impl NodeObservations {
     pub(super) fn new(machines: usize) -> NodeObservations {
-        NodeObservations { by_machine: (0..machines).map(|_| None).collect(), passes_due: 0 }
+        NodeObservations { by_machine: (0..machines).map(|_| None).collect(), remaining_passes: 0 }
     }
 
     pub(super) fn for_machine(&self, at: usize) -> Option<&NodeObservation> {
@@ -38,26 +38,26 @@ impl NodeObservations {
 
     /// Schedules the cross-node checks after the model has learned something new, such as an acknowledged record.
     pub(super) fn schedule_checks(&mut self) {
-        self.passes_due = CHECK_PASSES;
+        self.remaining_passes = CHECK_PASSES;
     }
 
     /// Refreshes the state of all machines after a step, and returns whether the cross-node checks are due.
     pub(super) fn renew(&mut self, machines: &[Machine]) -> bool {
         for (at, machine) in machines.iter().enumerate() {
             let before = self.by_machine[at].take();
-            self.by_machine[at] = NodeObservation::for_machine(machine, before.as_ref());
+            self.by_machine[at] = NodeObservation::from_machine(machine, before.as_ref());
             if self.by_machine[at] != before {
                 self.schedule_checks();
             }
         }
-        let is_due = self.passes_due > 0;
-        self.passes_due = self.passes_due.saturating_sub(1);
+        let is_due = self.remaining_passes > 0;
+        self.remaining_passes = self.remaining_passes.saturating_sub(1);
         is_due
     }
 }
 
 impl NodeObservation {
-    fn for_machine(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
+    fn from_machine(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
         let node = machine.node.as_ref()?;
         let (image, disk_operations) = (node.metadata(), machine.disk.operations());
         // The same image implies that the node has not restarted, and therefore the same disk.

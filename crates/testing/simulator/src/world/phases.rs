@@ -62,7 +62,7 @@ impl World {
                 .await;
             match created {
                 Ok(Some((0, id))) => self.model.topics.on_change_acked(Some(id)),
-                other => return self.model.violation(format!("failed to create topic {name}: {other:?}")),
+                other => return self.model.record_violation(format!("failed to create topic {name}: {other:?}")),
             }
         }
         let request = FindCoordinatorRequest { coordinator_keys: vec![Cow::Borrowed("crew")], ..Default::default() };
@@ -81,10 +81,10 @@ impl World {
                     return;
                 }
                 Ok(_) => self.run_background_once().await,
-                Err(reason) => return self.model.violation(reason),
+                Err(reason) => return self.model.record_violation(reason),
             }
         }
-        self.model.violation("no coordinator was found".to_owned());
+        self.model.record_violation("no coordinator was found".to_owned());
     }
 
     /// Runs the nodes until the cluster has converged. Returns `false` if it does not.
@@ -96,7 +96,7 @@ impl World {
             self.run_background_once().await;
         }
         let unconverged = self.unconverged_reason();
-        self.model.violation(format!("the cluster did not converge: {unconverged:?}"));
+        self.model.record_violation(format!("the cluster did not converge: {unconverged:?}"));
         false
     }
 
@@ -109,21 +109,21 @@ impl World {
     ) -> Result<T, String> {
         let frame = frame::encode_request(R::KEY, version, 1, Some("onlooker"), request);
         let frame = frame.map_err(|error| error.to_string())?;
-        let mut at = self.node_for(VERIFIER_CLIENT, &frame);
+        let mut at = self.route_request(VERIFIER_CLIENT, &frame);
         // A large time jump just before the cluster converged may only now expire broker sessions.
         if at.is_none() && self.run_until_converged().await {
-            at = self.node_for(VERIFIER_CLIENT, &frame);
+            at = self.route_request(VERIFIER_CLIENT, &frame);
         }
         let node = at.and_then(|at| self.machines[at].node.as_mut());
         let Some(node) = node else { return Err("the node is down".to_owned()) };
         let mut link = SimConnection::new(node, VERIFIER_CLIENT);
         link.send(frame);
-        link.deliver(&mut self.trace);
+        link.deliver_request(&mut self.trace);
         for _ in 0..MAX_REQUEST_ITERATIONS {
             if link.can_advance() {
                 link.advance_response(&mut self.trace);
             }
-            if let Some(reply) = link.receive() {
+            if let Some(reply) = link.receive_response() {
                 let mut reader = Reader::new(&reply);
                 let header = frame::decode_response_header(&mut reader, R::KEY, version);
                 header.map_err(|error| error.to_string())?;
@@ -163,7 +163,7 @@ impl World {
 
     /// Runs the final phase: stops injecting faults, waits for the clients to finish, and verifies the final state.
     pub(super) async fn end(&mut self) {
-        self.is_ending = true;
+        self.is_final_phase = true;
         self.trace.record("ending", [0; 4]);
         self.peer_network.heal();
         for at in 0..self.machines.len() {
@@ -195,11 +195,11 @@ impl World {
 
     async fn drain_clients(&mut self) {
         let steps = if self.is_cluster() || self.options.streams { MAX_CLUSTER_DRAIN_STEPS } else { MAX_DRAIN_STEPS };
-        let until = self.trace.steps() + steps;
-        while self.trace.steps() < until && !self.is_finished() {
+        let until = self.trace.step_count() + steps;
+        while self.trace.step_count() < until && !self.is_finished() {
             self.step().await;
             // Checking all clients and nodes in every step would dominate the run time.
-            if self.trace.steps().is_multiple_of(64)
+            if self.trace.step_count().is_multiple_of(64)
                 && self.pending_work().or_else(|| self.unconverged_reason()).is_none()
             {
                 return;
@@ -211,7 +211,7 @@ impl World {
         } else if let Some(reason) = self.pending_work().or_else(|| self.unconverged_reason())
             && !self.model.is_corrupt
         {
-            self.model.violation(format!("all faults have stopped, but {reason}"));
+            self.model.record_violation(format!("all faults have stopped, but {reason}"));
         }
     }
 
@@ -226,7 +226,7 @@ impl World {
             self.run_background_once().await;
         }
         match self.unconverged_reason_except(stranded) {
-            Some(reason) => self.model.violation(format!("apart from the leaderless partitions, {reason}")),
+            Some(reason) => self.model.record_violation(format!("apart from the leaderless partitions, {reason}")),
             None => self.verify_partitions(stranded).await,
         }
         self.cannot_continue = true;
@@ -245,7 +245,7 @@ impl World {
             match kind {
                 0 if faults.power_losses => {
                     let left = self.machines[at].disk.crash();
-                    self.power_loss(at, left);
+                    self.inject_power_loss(at, left);
                 }
                 1 if faults.kills => self.kill(at),
                 _ if faults.restarts => self.stop(at),
@@ -295,7 +295,7 @@ impl World {
     async fn verify_partition(&mut self, key: Key) {
         let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
         let Some(view) = views.into_iter().find(|view| (view.topic_id, view.partition.partition.0) == key) else {
-            return self.model.violation(format!("{key:?} no longer exists"));
+            return self.model.record_violation(format!("{key:?} no longer exists"));
         };
         let (mut log_start, end) = (view.log_start.0, view.log_end.0);
         let (mut at, mut all) = (log_start, Vec::new());
@@ -330,22 +330,26 @@ impl World {
                     at = log_start;
                     all.clear();
                 }
-                other => return self.model.violation(format!("failed to read {key:?} at offset {at}: {other:?}")),
+                other => {
+                    return self.model.record_violation(format!("failed to read {key:?} at offset {at}: {other:?}"));
+                }
             }
         }
         if at < end {
-            self.model.violation(format!("{key:?}: the log ends at {end}, but only offsets below {at} become visible"));
+            self.model.record_violation(format!(
+                "{key:?}: the log ends at {end}, but only offsets below {at} become visible"
+            ));
         }
         let found = self.model.log(key).check_full_read(log_start, &all);
         match found.and_then(|()| self.model.log(key).check_history(log_start, &all)) {
             Ok(records) => self.model.counts.checked_records += records,
-            Err(reason) => self.model.violation(format!("{key:?}: {reason}")),
+            Err(reason) => self.model.record_violation(format!("{key:?}: {reason}")),
         }
     }
 
     async fn verify_group(&mut self, group: &str, partitions: i32) {
-        let sent_step = self.trace.steps() + 1;
-        self.trace.step();
+        let sent_step = self.trace.step_count() + 1;
+        self.trace.start_step();
         for _ in 0..100 {
             let request = fetch_offsets(group, partitions);
             let fetched = self.send_and_wait::<OffsetFetchRequest<'_>, _>(8, &request, |response| {
@@ -367,9 +371,11 @@ impl World {
                 }
                 // The coordinator is still loading.
                 Ok(Some((14..=16, _))) => self.run_background_once().await,
-                other => return self.model.violation(format!("failed to fetch the offsets of {group}: {other:?}")),
+                other => {
+                    return self.model.record_violation(format!("failed to fetch the offsets of {group}: {other:?}"));
+                }
             }
         }
-        self.model.violation(format!("the coordinator of {group} did not become available"));
+        self.model.record_violation(format!("the coordinator of {group} did not become available"));
     }
 }

@@ -34,7 +34,7 @@ impl World {
         let set =
             self.send_and_wait(1, &request, |response| response.responses.first().map(|one| one.error_code)).await;
         if !matches!(set, Ok(Some(0))) {
-            self.model.violation(format!("failed to set the config of group {SHARE_GROUP}: {set:?}"));
+            self.model.record_violation(format!("failed to set the config of group {SHARE_GROUP}: {set:?}"));
         }
     }
 }

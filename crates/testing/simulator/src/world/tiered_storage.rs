@@ -15,8 +15,8 @@ use types::Clock;
 
 /// The size of each time jump in the simulated day, in milliseconds. In-flight requests fail on a jump, as after a
 /// machine resumes from sleep.
-const JUMP_MS: u64 = 300_000;
-const JUMPS_PER_DAY: u64 = 24 * 3_600_000 / JUMP_MS;
+const TIME_JUMP_MS: u64 = 300_000;
+const JUMPS_PER_DAY: u64 = 24 * 3_600_000 / TIME_JUMP_MS;
 /// The number of iterations after each jump. A segment upload takes tens of them.
 const ITERATIONS_PER_JUMP: u64 = 60;
 /// The number of iterations after the first two of every 32 jumps. A jump aborts uploads, and cleaning up after them
@@ -52,7 +52,7 @@ impl World {
             {
                 store.set_faults(StoreFaults::default());
             }
-            self.advance_by(JUMP_MS).await;
+            self.advance_by(TIME_JUMP_MS).await;
             for _ in 0..if leap % 32 < 2 { EXTENDED_ITERATIONS } else { ITERATIONS_PER_JUMP } {
                 self.run_background_once().await;
                 self.advance_by(ITERATION_MS).await;
@@ -68,7 +68,7 @@ impl World {
         }
         let found = self.find_object_mismatch().or_else(|| self.find_excess_local_segments());
         if let Some(reason) = found {
-            self.model.violation(format!("after a simulated day, {reason}"));
+            self.model.record_violation(format!("after a simulated day, {reason}"));
         }
     }
 

@@ -43,7 +43,7 @@ const LARGE_RECORD_BYTES: usize = 900_000;
 /// (`queued.max.request.bytes`, plus one frame, plus 16 KiB per connection), and close stalled connections when another
 /// client needs the memory.
 pub(in super::super) fn s03_partial_large_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.plan()?.with("queued.max.request.bytes", &MEMORY_BYTES.to_string());
+    let plan = context.plan()?.with_config("queued.max.request.bytes", &MEMORY_BYTES.to_string());
     let target = NodeUnderAttack::start(context, plan)?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (part, mut sent) = (vec![0; 64 << 10], 0);
@@ -80,7 +80,7 @@ pub(in super::super) fn s03_partial_large_frames(context: &ScenarioContext<'_>) 
 /// Tests half-open clients, clients that stall mid-frame, and clients that send one byte at a time. Memory use must
 /// follow the bytes sent, not the declared frame size. Each connection must be closed after its timeout.
 pub(in super::super) fn s03_slow_clients(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?.with("connections.max.idle.ms", IDLE_MS))?;
+    let target = NodeUnderAttack::start(context, context.plan()?.with_config("connections.max.idle.ms", IDLE_MS))?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (mut stalled, mut dripping) = (Vec::new(), Vec::new());
     for _ in 0..SLOW_CONNECTIONS {
@@ -113,8 +113,8 @@ pub(in super::super) fn s03_slow_clients(context: &ScenarioContext<'_>) -> Resul
         target.await_canary_round_trip()?;
     }
     // Allow for the bytes sent, doubled for buffer growth.
-    let held = (SLOW_CONNECTIONS * BYTES_BEFORE_STALL * 2) as u64 >> 10;
-    target.finish(context, "slow and half-open clients", held + MAX_RSS_GROWTH_KIB)
+    let buffered_kib = (SLOW_CONNECTIONS * BYTES_BEFORE_STALL * 2) as u64 >> 10;
+    target.finish(context, "slow and half-open clients", buffered_kib + MAX_RSS_GROWTH_KIB)
 }
 
 /// Returns whether the peer closes the connection within `wait`.
@@ -155,12 +155,12 @@ pub(in super::super) fn s13_ten_thousand_connections(context: &ScenarioContext<'
 pub(in super::super) fn raise_fd_limit(context: &ScenarioContext<'_>, connections: u64) -> Result<u64, TestError> {
     let limit = getrlimit(Resource::Nofile);
     let most = limit.maximum.unwrap_or(u64::MAX);
-    let required = (connections + RESERVED_FDS).min(most);
-    if limit.current.is_some_and(|current| current < required) {
-        let raised = setrlimit(Resource::Nofile, Rlimit { current: Some(required), maximum: limit.maximum });
-        raised.map_err(|error| TestError::Failed(format!("raising the open file limit to {required}: {error}")))?;
+    let new_limit = (connections + RESERVED_FDS).min(most);
+    if limit.current.is_some_and(|current| current < new_limit) {
+        let raised = setrlimit(Resource::Nofile, Rlimit { current: Some(new_limit), maximum: limit.maximum });
+        raised.map_err(|error| TestError::Failed(format!("raising the open file limit to {new_limit}: {error}")))?;
     }
-    let fit = required.saturating_sub(RESERVED_FDS);
+    let fit = new_limit.saturating_sub(RESERVED_FDS);
     if fit < connections {
         let reason =
             format!("the open file limit on this machine is {most}: using {fit} connections instead of {connections}");

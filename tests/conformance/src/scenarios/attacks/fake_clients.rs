@@ -82,7 +82,7 @@ fn fetch_as_replica(stream: &mut TcpStream, replica: i32, offset: i64) -> Result
 /// Produces with 100,000 producer IDs and commits with 100,000 groups. Each must use little memory while its state is
 /// retained.
 pub(in super::super) fn s47_many_producers_and_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?.with("offsets.topic.num.partitions", "1"))?;
+    let target = NodeUnderAttack::start(context, context.plan()?.with_config("offsets.topic.num.partitions", "1"))?;
     let before = resident_kib(&target.node)?;
     let until = now() + SCENARIO_TIMEOUT;
     let mut stream = connect(&target.node.address)?;

@@ -62,7 +62,7 @@ fn expect_response_or_close(stream: &mut TcpStream, bytes: &[u8]) -> Result<(), 
 
 /// Sends requests that name a million topics or partitions, and one that asks to auto-create many topics.
 pub(in super::super) fn s08_huge_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.plan()?.with("num.partitions", "1"))?;
+    let target = NodeUnderAttack::start(context, context.plan()?.with_config("num.partitions", "1"))?;
     let names = (0..ENTRIES_PER_REQUEST).flat_map(|number| string(format!("{number:x}").as_bytes()));
     let metadata = [&count(ENTRIES_PER_REQUEST)[..], &names.collect::<Vec<u8>>(), &[0]].concat();
     expect_response_or_close(&mut connect(&target.node.address)?, &frame(3, 4, 1, &metadata)).context("Metadata")?;
@@ -97,7 +97,7 @@ pub(in super::super) fn s12_floods_without_reading(context: &ScenarioContext<'_>
     let requests: Vec<u8> =
         (0..500).flat_map(|id| [frame(3, 1, id, &all_topics), frame(18, 0, id, &[])].concat()).collect();
     let mut floods = Vec::new();
-    let mut held_back = 0;
+    let mut backpressured = 0;
     for _ in 0..FLOOD_CONNECTIONS {
         let mut stream = connect(&target.node.address)?;
         stream.set_write_timeout(Some(BACKPRESSURE_TIMEOUT)).context("write timeout")?;
@@ -106,7 +106,7 @@ pub(in super::super) fn s12_floods_without_reading(context: &ScenarioContext<'_>
             match stream.write(&requests[sent % requests.len()..]) {
                 Ok(bytes) => sent += bytes,
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                    held_back += 1;
+                    backpressured += 1;
                     break;
                 }
                 Err(error) => return Err(error).context("flooding"),
@@ -115,9 +115,9 @@ pub(in super::super) fn s12_floods_without_reading(context: &ScenarioContext<'_>
         floods.push(stream);
     }
     target.await_canary_round_trip()?;
-    context.report_measurement(&format!("{held_back} of {FLOOD_CONNECTIONS} floods were backpressured"));
-    ensure(held_back == FLOOD_CONNECTIONS, || {
-        format!("only {held_back} of {FLOOD_CONNECTIONS} floods were backpressured")
+    context.report_measurement(&format!("{backpressured} of {FLOOD_CONNECTIONS} floods were backpressured"));
+    ensure(backpressured == FLOOD_CONNECTIONS, || {
+        format!("only {backpressured} of {FLOOD_CONNECTIONS} floods were backpressured")
     })?;
     // Once the client reads, it gets every response in order.
     for stream in &mut floods {
@@ -142,15 +142,15 @@ pub(in super::super) fn s12_responses_queued_behind_delayed_one(
     create_partitioned_topic(&mut stream, "wide", WIDE_TOPIC_PARTITIONS)?;
     create_topic(&mut stream, "quiet", &[])?;
     let waiting = frame(1, 4, 0, &fetch_body("quiet", 0, WAIT_MS, 1));
-    let mut held_up = Vec::new();
+    let mut blocked_streams = Vec::new();
     for _ in 0..BLOCKED_CONNECTIONS {
         let mut stream = connect(&target.node.address)?;
         let requests = (1..=REQUESTS_PER_CONNECTION).flat_map(|id| frame(3, 1, id, &(-1_i32).to_be_bytes()));
         stream.write_all(&waiting.iter().copied().chain(requests).collect::<Vec<u8>>()).context("requests")?;
-        held_up.push(stream);
+        blocked_streams.push(stream);
     }
     target.await_canary_round_trip()?;
-    for stream in &mut held_up {
+    for stream in &mut blocked_streams {
         for id in 0..=REQUESTS_PER_CONNECTION {
             let response = read_frame(stream).context("reading a response queued behind a delayed one")?;
             ensure(response[..4] == id.to_be_bytes(), || {
@@ -165,7 +165,7 @@ pub(in super::super) fn s12_responses_queued_behind_delayed_one(
 pub(in super::super) fn s12_unread_responses_on_many_connections(
     context: &ScenarioContext<'_>,
 ) -> Result<(), TestError> {
-    let plan = context.plan()?.with("queued.max.request.bytes", &(RESPONSE_BUDGET_MIB << 20).to_string());
+    let plan = context.plan()?.with_config("queued.max.request.bytes", &(RESPONSE_BUDGET_MIB << 20).to_string());
     let target = NodeUnderAttack::start(context, plan)?;
     create_partitioned_topic(&mut connect(&target.node.address)?, "wide", WIDE_TOPIC_PARTITIONS)?;
     let requests: Vec<u8> =

@@ -32,8 +32,8 @@ pub(super) struct NodeUnderAttack {
     pub(super) node: Node,
     baseline_rss_kib: u64,
     baseline_log_lines: usize,
-    started: std::time::Instant,
-    stop: Arc<AtomicBool>,
+    started_at: std::time::Instant,
+    stop_flag: Arc<AtomicBool>,
     round_trips: Arc<AtomicU64>,
     canary_client: JoinHandle<Result<Duration, TestError>>,
 }
@@ -59,8 +59,8 @@ impl NodeUnderAttack {
             node,
             baseline_rss_kib,
             baseline_log_lines,
-            started: now(),
-            stop,
+            started_at: now(),
+            stop_flag: stop,
             round_trips,
             canary_client,
         })
@@ -69,8 +69,8 @@ impl NodeUnderAttack {
     /// Waits until the well-behaved client has completed at least one more full round trip.
     pub(super) fn await_canary_round_trip(&self) -> Result<(), TestError> {
         let until = now() + 2 * CLIENT_DEADLINE;
-        let target = self.round_trips.load(Ordering::Relaxed) + 2;
-        while self.round_trips.load(Ordering::Relaxed) < target && !self.canary_client.is_finished() {
+        let target_round_trips = self.round_trips.load(Ordering::Relaxed) + 2;
+        while self.round_trips.load(Ordering::Relaxed) < target_round_trips && !self.canary_client.is_finished() {
             ensure(now() < until, || "the well-behaved client has not been served".to_owned())?;
             std::thread::yield_now();
         }
@@ -85,7 +85,7 @@ impl NodeUnderAttack {
         growth_kib_max: u64,
     ) -> Result<(), TestError> {
         self.await_canary_round_trip()?;
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop_flag.store(true, Ordering::Relaxed);
         let slowest =
             self.canary_client.join().map_err(|_| TestError::Failed("the well-behaved client panicked".to_owned()))?;
         let slowest = slowest.context(format!("the well-behaved client during {attack_name}"))?;
@@ -105,7 +105,7 @@ impl NodeUnderAttack {
             ensure(grown <= growth_kib_max, || {
                 format!("{attack_name}: resident memory grew by {grown} KiB; the limit is {growth_kib_max} KiB")
             })?;
-            let lines_max = (now() - self.started).as_secs().saturating_add(2) * MAX_LOG_LINES_PER_SECOND;
+            let lines_max = (now() - self.started_at).as_secs().saturating_add(2) * MAX_LOG_LINES_PER_SECOND;
             ensure(lines <= lines_max, || format!("{attack_name}: {lines} log lines; the limit is {lines_max}"))?;
             ensure(!output.contains("violated an invariant") && !output.contains("panicked"), || {
                 format!("{attack_name}: something panicked: {output}")

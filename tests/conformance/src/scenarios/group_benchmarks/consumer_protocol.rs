@@ -64,7 +64,7 @@ fn compact_string(text: &str) -> Vec<u8> {
 pub(super) type Owned = ([u8; 16], Vec<i32>);
 
 /// A heartbeat response.
-pub(super) struct HeartbeatReply {
+pub(super) struct HeartbeatResponse {
     pub(super) epoch: i32,
     /// The member's new assignment, or `None` if the response has none.
     assignment: Option<Owned>,
@@ -92,7 +92,7 @@ pub(super) fn heartbeat(group: &str, member: &str, epoch: i32, topic: &str, owne
 }
 
 /// Parses the response to [`heartbeat`].
-pub(super) fn parse_heartbeat_response(mut reply: Fields<'_>) -> Result<HeartbeatReply, TestError> {
+pub(super) fn parse_heartbeat_response(mut reply: Fields<'_>) -> Result<HeartbeatResponse, TestError> {
     reply.take(1)?;
     let (_throttle, code) = (reply.read_i32()?, reply.read_i16()?);
     ensure(code == 0, || format!("ConsumerGroupHeartbeat answered {code}"))?;
@@ -111,7 +111,7 @@ pub(super) fn parse_heartbeat_response(mut reply: Fields<'_>) -> Result<Heartbea
         }
         assignment = Some(owned);
     }
-    Ok(HeartbeatReply { epoch, assignment })
+    Ok(HeartbeatResponse { epoch, assignment })
 }
 
 /// A member that applies each new assignment immediately.
@@ -121,25 +121,25 @@ struct Member {
     epoch: i32,
     owned: Owned,
     /// Whether the owned partitions differ from those last reported.
-    owned_changed: bool,
+    has_owned_changed: bool,
 }
 
 impl Member {
     fn new(address: &str, number: usize) -> Result<Member, TestError> {
         let (stream, id) = (connect(address)?, format!("member-{number:03}"));
-        Ok(Member { stream, id, epoch: 0, owned: ([0; 16], Vec::new()), owned_changed: false })
+        Ok(Member { stream, id, epoch: 0, owned: ([0; 16], Vec::new()), has_owned_changed: false })
     }
 
     fn send(&mut self, epoch: i32) -> Result<(), TestError> {
-        let changed_owned = self.owned_changed.then_some(&self.owned);
-        let request = heartbeat(GROUP, &self.id, epoch, TOPIC, changed_owned);
+        let changed_partitions = self.has_owned_changed.then_some(&self.owned);
+        let request = heartbeat(GROUP, &self.id, epoch, TOPIC, changed_partitions);
         self.stream.write_all(&request).context("sending")
     }
 
     fn read_response(&mut self) -> Result<(), TestError> {
         let response = parse_heartbeat_response(Fields(&read_frame(&mut self.stream)?[4..]))?;
         self.epoch = response.epoch;
-        self.owned_changed = response.assignment.as_ref().is_some_and(|assignment| *assignment != self.owned);
+        self.has_owned_changed = response.assignment.as_ref().is_some_and(|assignment| *assignment != self.owned);
         self.owned = response.assignment.unwrap_or_else(|| std::mem::take(&mut self.owned));
         Ok(())
     }
@@ -213,10 +213,10 @@ fn await_epoch_change(members: &mut [Member]) -> Result<Duration, TestError> {
 /// A KIP-848 group converges in one round trip per member if no partition is revoked, and in a few if partitions move
 /// between members.
 pub(in super::super) fn many_kip848_members(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = super::super::groups::plan(context)?.with("socket.listen.backlog.size", "1024");
+    let plan = super::super::groups::plan(context)?.with_config("socket.listen.backlog.size", "1024");
     // Use a session timeout that survives a slow machine, and compute target assignments without delay.
-    let plan = plan.with("group.consumer.session.timeout.ms", "60000");
-    let node = plan.with("group.consumer.assignment.interval.ms", "0").start(context)?;
+    let plan = plan.with_config("group.consumer.session.timeout.ms", "60000");
+    let node = plan.with_config("group.consumer.assignment.interval.ms", "0").start(context)?;
     await_coordinator(&node)?;
     create(&node.address)?;
     let mut members: Vec<Member> =
@@ -232,11 +232,11 @@ pub(in super::super) fn many_kip848_members(context: &ScenarioContext<'_>) -> Re
     add_partitions(&node.address)?;
     let first = await_epoch_change(&mut members)?;
     let (rounds, elapsed) = await_convergence(&mut members, EXPANDED_PARTITIONS).context("expanding the topic")?;
-    let start = format!(
+    let prefix = format!(
         "the topic is expanded, {} ms until the new target assignment, {MEMBERS} members gain partitions",
         first.as_millis()
     );
-    show(&start, (rounds, elapsed));
+    show(&prefix, (rounds, elapsed));
     ensure(rounds == 1 || node.kind == BrokerKind::Kafka, || {
         format!("convergence took {rounds} rounds although no partition was revoked")
     })?;
@@ -252,7 +252,7 @@ pub(in super::super) fn many_kip848_members(context: &ScenarioContext<'_>) -> Re
     })?;
 
     for member in &mut leaving {
-        (member.epoch, member.owned_changed) = (0, false);
+        (member.epoch, member.has_owned_changed) = (0, false);
         member.owned.1.clear();
     }
     members.append(&mut leaving);

@@ -234,13 +234,13 @@ fn expect_no_error(_: &mut LoadTestMember, mut reply: Fields<'_>) -> Result<(), 
 /// With 1,000 groups of ten members for each protocol, a heartbeat costs at most twice as much as the smallest request.
 pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let schedule = RequestSchedule::from_env();
-    let plan = super::super::groups::plan(context)?.with("socket.listen.backlog.size", "1024");
+    let plan = super::super::groups::plan(context)?.with_config("socket.listen.backlog.size", "1024");
     // On separate connections, a group's joins do not arrive back to back, but all members must join the first
     // generation.
-    let plan = plan.with("group.initial.rebalance.delay.ms", "3000");
+    let plan = plan.with_config("group.initial.rebalance.delay.ms", "3000");
     // Use a session timeout that survives a slow machine, and compute target assignments without delay.
-    let plan = plan.with("group.consumer.session.timeout.ms", "60000");
-    let node = plan.with("group.consumer.assignment.interval.ms", "0").start(context)?;
+    let plan = plan.with_config("group.consumer.session.timeout.ms", "60000");
+    let node = plan.with_config("group.consumer.assignment.interval.ms", "0").start(context)?;
     await_coordinator(&node)?;
     let pid = node.child.pid();
     let fit = connections::raise_fd_limit(context, schedule.connections() as u64)?;
@@ -255,10 +255,12 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
         .context("joining the KIP-848 groups")?;
     let [mut smallest, mut classics, mut moderns] = [CpuCost::default(), CpuCost::default(), CpuCost::default()];
     for _ in 0..ALTERNATIONS {
-        let step = schedule.per_alternation();
-        smallest.add(pid, step, &BASELINE_REQUEST, &mut classic, &mut connections).context("ApiVersions")?;
-        classics.add(pid, step, &CLASSIC, &mut classic, &mut connections).context("Heartbeat")?;
-        moderns.add(pid, step, &CONSUMER_HEARTBEAT, &mut modern, &mut connections).context("ConsumerGroupHeartbeat")?;
+        let per_alternation = schedule.per_alternation();
+        smallest.add(pid, per_alternation, &BASELINE_REQUEST, &mut classic, &mut connections).context("ApiVersions")?;
+        classics.add(pid, per_alternation, &CLASSIC, &mut classic, &mut connections).context("Heartbeat")?;
+        moderns
+            .add(pid, per_alternation, &CONSUMER_HEARTBEAT, &mut modern, &mut connections)
+            .context("ConsumerGroupHeartbeat")?;
     }
     let [smallest, classics, moderns] =
         [smallest.per_request_us(), classics.per_request_us(), moderns.per_request_us()];

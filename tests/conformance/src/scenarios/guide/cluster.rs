@@ -85,13 +85,13 @@ impl Machines {
 
     /// Runs the block's first line on each machine, and leaves its second line running.
     fn start(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
-        let [format, serve] = two_lines(block)?;
+        let [format, serve] = expect_two_lines(block)?;
         self.format_and_start(reader, [format; 3], serve)
     }
 
     /// Formats the first machine with the block's first line and the others with its second, then starts the nodes.
     fn start_dynamic_quorum(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
-        let [first, others] = two_lines(block)?;
+        let [first, others] = expect_two_lines(block)?;
         self.format_and_start(reader, [first, others, others], "thalweg server --config server.properties")
     }
 
@@ -114,7 +114,7 @@ impl Machines {
     }
 }
 
-fn two_lines(block: &Block) -> Result<[&str; 2], TestError> {
+fn expect_two_lines(block: &Block) -> Result<[&str; 2], TestError> {
     let lines: Vec<&str> = block.text.lines().collect();
     <[&str; 2]>::try_from(lines).map_err(|lines| TestError::Failed(format!("two lines were expected: {lines:?}")))
 }

@@ -18,7 +18,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterR
     for dir in &request.dirs {
         for topic in &dir.topics {
             let partitions = topic.partitions.iter().map(|index| {
-                let started = start_move(manager, &dir.path, &topic.name, *index).inspect_err(|error| {
+                let started = start_replica_move(manager, &dir.path, &topic.name, *index).inspect_err(|error| {
                     tracing::info!(topic = %telemetry::sanitize(&topic.name), index, %error, "failed to move a replica to another log directory");
                 });
                 AlterReplicaLogDirPartitionResult {
@@ -41,7 +41,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterR
     })
 }
 
-fn start_move(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> Result<(), ApiError> {
+fn start_replica_move(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> Result<(), ApiError> {
     let tp = TopicPartition::new(topic, index);
     if !future_dir_name_fits(&tp) {
         let reason = "topic name is too long: the future replica's directory name would exceed 255 bytes";

@@ -49,29 +49,34 @@ pub(crate) fn handle(
             return caller.reply_error(request, &ApiError::new(ErrorCode::RebootstrapRequired, reason));
         }
     }
-    match request.unknown_tags.get(IDENTITY).map(|requested| identity(caller, &mut cx.session, requested)).transpose() {
+    match request
+        .unknown_tags
+        .get(IDENTITY)
+        .map(|requested_identity| identity(caller, &mut cx.session, requested_identity))
+        .transpose()
+    {
         Ok(tags) => caller
             .reply_now(&ApiVersionsResponse { unknown_tags: tags.unwrap_or_default(), ..response(context, caller) }),
         Err(error) => caller.reply_error(request, &error),
     }
 }
 
-/// Sets the connection's identity unless `requested` is empty, and returns it. See [`IDENTITY`].
-fn identity(caller: &Caller, session: &mut Session, requested: &[u8]) -> Result<UnknownTags, ApiError> {
+/// Sets the connection's identity unless `requested_identity` is empty, and returns it. See [`IDENTITY`].
+fn identity(caller: &Caller, session: &mut Session, requested_identity: &[u8]) -> Result<UnknownTags, ApiError> {
     if session.needs_authentication() {
         return Err(ApiError::new(
             ErrorCode::IllegalSaslState,
             "connection identity is not available before authentication",
         ));
     }
-    if !requested.is_empty() {
+    if !requested_identity.is_empty() {
         caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
         caller.check(Operation::Alter, Resource::CLUSTER)?;
-        let parts = std::str::from_utf8(requested).ok().and_then(|text| text.split_once(' '));
+        let parts = std::str::from_utf8(requested_identity).ok().and_then(|text| text.split_once(' '));
         let parsed = parts.and_then(|(host, name)| Some((host.parse().ok()?, authorizer::Principal::parse(name)?)));
         let invalid = || ApiError::new(ErrorCode::InvalidRequest, "identity must have the form `HOST TYPE:NAME`");
         let (host, principal) = parsed.ok_or_else(invalid)?;
-        session.impersonate(Principal::new(principal.resource_type.to_owned(), principal.name.to_owned()), host);
+        session.impersonate(Principal::new(principal.principal_type.to_owned(), principal.name.to_owned()), host);
     }
     let identity = session.identity();
     Ok(UnknownTags::single(IDENTITY, format!("{} {}", identity.address, identity.principal).into_bytes()))

@@ -46,8 +46,9 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
         }
     };
     let has = |entity: &QuotaEntity, (kind, name): (&EntityKind, &EntityNameFilter<'_>)| {
-        let actual = entity.iter().find(|(actual, _)| actual == kind.name()).map(|(_, name)| name.as_deref());
-        actual.is_some_and(|actual| name.is_none_or(|name| name == actual))
+        let entity_name =
+            entity.iter().find(|(entity_name, _)| entity_name == kind.name()).map(|(_, name)| name.as_deref());
+        entity_name.is_some_and(|entity_name| name.is_none_or(|name| name == entity_name))
     };
     let image = context.image();
     let selected = image.quota_entities().filter(|entity| {
@@ -56,7 +57,7 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
     let entries = selected.map(|entity| EntryData {
         entity: entity.iter().map(entity_data).collect(),
         values: image
-            .quotas_of(entity)
+            .entity_quotas(entity)
             .map(|(key, value)| ValueData { key: Cow::Owned(key.to_owned()), value, ..ValueData::default() })
             .collect(),
         ..EntryData::default()

@@ -42,7 +42,7 @@ fn check_auth_method(caller: &Caller) -> Result<(), ApiError> {
 pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateDelegationTokenRequest<'_>) -> Reply {
     let requester = caller.principal();
     let owner = match request.owner_principal_name.as_deref().filter(|name| !name.is_empty()) {
-        Some(name) => Principal { resource_type: request.owner_principal_type.as_deref().unwrap_or_default(), name },
+        Some(name) => Principal { principal_type: request.owner_principal_type.as_deref().unwrap_or_default(), name },
         None => requester,
     };
     let user = owner.to_string();
@@ -54,9 +54,9 @@ pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateDeleg
         let reported_requester = Some(requester).filter(|_| caller.version() >= REQUESTER_MIN_VERSION);
         return caller.reply_now(&CreateDelegationTokenResponse {
             error_code: error.code.code(),
-            principal_type: Cow::Borrowed(owner.resource_type),
+            principal_type: Cow::Borrowed(owner.principal_type),
             principal_name: Cow::Borrowed(owner.name),
-            token_requester_principal_type: Cow::Borrowed(reported_requester.map_or("", |one| one.resource_type)),
+            token_requester_principal_type: Cow::Borrowed(reported_requester.map_or("", |one| one.principal_type)),
             token_requester_principal_name: Cow::Borrowed(reported_requester.map_or("", |one| one.name)),
             issue_timestamp_ms: NO_TIMESTAMP,
             expiry_timestamp_ms: NO_TIMESTAMP,

@@ -21,7 +21,7 @@ pub(crate) fn handle(
     }
     let options = DescribeOptions {
         topology_description: request.include_topology_description,
-        history: request.unknown_tags.get(REBALANCE_HISTORY).is_some(),
+        with_history: request.unknown_tags.get(REBALANCE_HISTORY).is_some(),
     };
     describe(
         coordinators,

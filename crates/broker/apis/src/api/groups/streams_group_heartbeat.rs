@@ -61,9 +61,9 @@ fn authorize(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Res
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
     let parts = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     let mut topics = parts.flat_map(|part| {
-        let created =
+        let internal_topics =
             part.state_changelog_topics.iter().chain(&part.repartition_source_topics).map(|topic| &topic.name);
-        part.source_topics.iter().chain(&part.repartition_sink_topics).chain(created)
+        part.source_topics.iter().chain(&part.repartition_sink_topics).chain(internal_topics)
     });
     topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
 }
@@ -113,7 +113,7 @@ async fn create_internal_topics(
     )
     .await
     {
-        Ok(created) => failed(&created),
+        Ok(response) => failed(&response),
         Err(error) => {
             let first = request.topics.first().map_or("", |topic| &*topic.name);
             Some(format!("{first} ({error})"))
@@ -123,9 +123,9 @@ async fn create_internal_topics(
 
 /// Describes the topics that could not be created, each with its reason. A topic that another member created first is
 /// not a failure.
-fn failed(created: &CreateTopicsResponse<'_>) -> Option<String> {
+fn failed(response: &CreateTopicsResponse<'_>) -> Option<String> {
     let success_codes = [ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()];
-    let failed = created.topics.iter().filter(|topic| !success_codes.contains(&topic.error_code)).map(|topic| {
+    let failed = response.topics.iter().filter(|topic| !success_codes.contains(&topic.error_code)).map(|topic| {
         let code = ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
         format!("{} ({})", topic.name, topic.error_message.as_deref().unwrap_or(code.name()))
     });
@@ -147,10 +147,10 @@ mod tests {
             error_message: reason.map(Into::into),
             ..CreatableTopicResult::default()
         };
-        let created = |topics| CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
+        let response = |topics| CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
         let fine = [topic("a", ErrorCode::None, None), topic("b", ErrorCode::TopicAlreadyExists, Some("it exists"))];
-        assert_eq!(failed(&created(fine.to_vec())), None);
+        assert_eq!(failed(&response(fine.to_vec())), None);
         let denied = topic("c", ErrorCode::TopicAuthorizationFailed, Some("no right to create"));
-        assert_eq!(failed(&created([&fine[..], &[denied]].concat())).as_deref(), Some("c (no right to create)"));
+        assert_eq!(failed(&response([&fine[..], &[denied]].concat())).as_deref(), Some("c (no right to create)"));
     }
 }

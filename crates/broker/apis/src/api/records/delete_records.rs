@@ -78,11 +78,12 @@ fn request_start_offsets(
         let last = last_entry_positions(topic);
         // If a partition is listed more than once, the last entry wins and gets the only result.
         let counting = topic.partitions.iter().enumerate();
-        let counting = counting.filter(|(at, requested)| last.get(&requested.partition_index) == Some(at));
+        let counting =
+            counting.filter(|(at, requested_partition)| last.get(&requested_partition.partition_index) == Some(at));
         let mut partitions = Vec::new();
-        for (_, requested) in counting {
+        for (_, requested_partition) in counting {
             let blank = DeleteRecordsPartitionResult {
-                partition_index: requested.partition_index,
+                partition_index: requested_partition.partition_index,
                 low_watermark: -1,
                 ..DeleteRecordsPartitionResult::default()
             };
@@ -91,8 +92,8 @@ fn request_start_offsets(
                 caller,
                 commits,
                 &topic.name,
-                requested.partition_index,
-                requested.offset,
+                requested_partition.partition_index,
+                requested_partition.offset,
             ) {
                 Ok((partition, start)) => {
                     pending.push(PendingDeletion {
@@ -185,7 +186,7 @@ async fn await_low_watermarks(pending: &[PendingDeletion], signal: &Arc<Signal>)
 
 /// Returns the position of the last entry for each partition of a topic.
 fn last_entry_positions(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> {
-    topic.partitions.iter().enumerate().map(|(at, pending)| (pending.partition_index, at)).collect()
+    topic.partitions.iter().enumerate().map(|(at, partition)| (partition.partition_index, at)).collect()
 }
 
 fn request_start_offset(

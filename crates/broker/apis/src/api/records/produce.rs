@@ -93,7 +93,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
         return append_all(manager, caller, request, &mut targets.into_iter());
     }
     let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.clone().into_owned());
-    Reply::BlockingReply(Box::pin(async move {
+    Reply::Blocking(Box::pin(async move {
         transactions::verify(&broker.coordinators, &caller, &request, &mut targets).await;
         schemas::refresh_and_recheck(&broker, &caller, &request, &mut targets).await;
         append_all(&broker.replica_manager, &caller, &request, &mut targets.into_iter())
@@ -192,7 +192,10 @@ fn set_error(result: &mut PartitionProduceResponse<'_>, error: ApiError) {
 /// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).
 fn leaders(context: &NodeContext, caller: &Caller, response: &ProduceResponse<'_>) -> Vec<NodeEndpoint<'static>> {
     let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    let named = results.map(|result| result.current_leader.leader_id).filter(|leader| *leader >= 0).collect();
+    let named = results
+        .map(|partition_response| partition_response.current_leader.leader_id)
+        .filter(|leader| *leader >= 0)
+        .collect();
     let endpoints = context.broker_endpoints(caller.listener(), &named).into_iter();
     endpoints
         .map(|endpoint| NodeEndpoint {

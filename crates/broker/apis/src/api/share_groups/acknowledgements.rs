@@ -84,25 +84,25 @@ impl AcknowledgingMember<'_> {
         }
         let key = Key { group: Arc::clone(self.group), topic: tp.0, partition: tp.1 };
         let unknown_partition = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
-        let held: Arc<HostedSharePartition> =
+        let share_partition: Arc<HostedSharePartition> =
             coordinators.share_partitions.get_cached(&key).ok_or_else(unknown_partition)?;
         let limits = coordinators.share_partitions.settings(self.image, self.group).limits;
         let now = coordinators.context.clock.monotonic();
-        let acks =
-            held.with_state(coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
+        let outcome = share_partition
+            .with_state(coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
         // While the share partition is loading, no records have been acquired from this leader.
         let never_delivered = || ApiError::new(ErrorCode::InvalidRecordState, "these records were never delivered");
-        let write = acks.ok_or_else(never_delivered)??;
+        let write = outcome.ok_or_else(never_delivered)??;
         let records = batches.iter().map(|batch| batch.last.abs_diff(batch.first) + 1);
         coordinators.context.metrics.share_groups.acknowledgements.add(records.sum());
         Ok(write.map(|write| {
-            let (tx, result) = oneshot::channel();
+            let (tx, rx) = oneshot::channel();
             let coordinators = Arc::clone(coordinators);
             tokio::task::spawn_local(async move {
                 // The client may have disconnected in the meantime.
-                let _ignored = tx.send(persist(&coordinators, &held, write).await);
+                let _ignored = tx.send(persist(&coordinators, &share_partition, write).await);
             });
-            result
+            rx
         }))
     }
 
@@ -119,7 +119,7 @@ impl AcknowledgingMember<'_> {
                 && batch
                     .ack_types
                     .iter()
-                    .all(|acks| (0..=highest).contains(acks) && (*acks != RENEW || self.is_renewal))
+                    .all(|ack_type| (0..=highest).contains(ack_type) && (*ack_type != RENEW || self.is_renewal))
         });
         if is_valid { Ok(()) } else { Err(ApiError::new(ErrorCode::InvalidRequest, "")) }
     }
@@ -128,11 +128,11 @@ impl AcknowledgingMember<'_> {
 impl PendingShareAcks {
     /// Waits until all acknowledgements are persisted.
     pub(super) async fn await_persisted(self) -> AcknowledgeResults {
-        let mut result = self.results;
+        let mut results = self.results;
         for (tp, write) in self.pending_writes {
             let shutting_down = || Err(ApiError::new(ErrorCode::UnknownServerError, "the node is shutting down"));
-            result.insert(tp, write.await.unwrap_or_else(|_| shutting_down()));
+            results.insert(tp, write.await.unwrap_or_else(|_| shutting_down()));
         }
-        result
+        results
     }
 }

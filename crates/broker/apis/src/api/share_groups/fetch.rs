@@ -246,9 +246,9 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> AcquireAtte
     let mut remote_reads: Vec<RemoteRead> = Vec::new();
     loop {
         // Watch first, then read, so that a change between the two is seen by one of them.
-        for held in plan.targets.iter().filter_map(|target| target.share_partition.as_ref().ok()) {
-            held.partition.watch(&signal, Event::RecordsVisible);
-            held.watch(&signal);
+        for share_partition in plan.targets.iter().filter_map(|target| target.share_partition.as_ref().ok()) {
+            share_partition.partition.watch(&signal, Event::RecordsVisible);
+            share_partition.watch(&signal);
         }
         let is_over = broker.context.clock.monotonic() >= plan.deadline;
         let has_failed = remote_reads.iter().any(|remote_reads| remote_reads.read.is_err());
@@ -280,9 +280,9 @@ struct WatchGuard<'w> {
 
 impl Drop for WatchGuard<'_> {
     fn drop(&mut self) {
-        for held in self.targets.iter().filter_map(|target| target.share_partition.as_ref().ok()) {
-            held.partition.unwatch(self.signal);
-            held.unwatch(self.signal);
+        for share_partition in self.targets.iter().filter_map(|target| target.share_partition.as_ref().ok()) {
+            share_partition.partition.unwatch(self.signal);
+            share_partition.unwatch(self.signal);
         }
     }
 }

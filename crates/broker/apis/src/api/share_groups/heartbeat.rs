@@ -91,7 +91,7 @@ pub(super) async fn initialize_states(
 ) -> Vec<(share_coordinator::sessions::TopicIdPartition, Result<(), ApiError>)> {
     let partitions = topics.into_iter().flat_map(|(topic, starts)| starts.into_iter().map(move |start| (topic, start)));
     let created = ensure_internal_topic(broker, CoordinatorType::Share, of_node).await;
-    let mut heartbeat = Vec::new();
+    let mut outcomes = Vec::new();
     for (topic, (partition, start)) in partitions {
         let key = Key { group: Arc::clone(group), topic, partition };
         let request = ShareStateRequest::Initialize(InitialState { state_epoch, start });
@@ -99,7 +99,7 @@ pub(super) async fn initialize_states(
             Ok(()) => persister::send_with_retry(&broker.coordinators, &key, &request).await.map(drop),
             Err(error) => Err(error.clone()),
         };
-        heartbeat.push(((topic, partition), outcome));
+        outcomes.push(((topic, partition), outcome));
     }
-    heartbeat
+    outcomes
 }

@@ -71,9 +71,9 @@ pub(crate) fn describe(broker: &Arc<Broker>, caller: &Caller, request: DescribeS
     let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
     Reply::Deferred(Box::pin(async move {
         let mut groups = Vec::with_capacity(request.groups.len());
-        for submitted in request.groups {
-            let group_id = submitted.group_id.clone();
-            groups.push(match describe_group(&broker, &caller, submitted).await {
+        for group in request.groups {
+            let group_id = group.group_id.clone();
+            groups.push(match describe_group(&broker, &caller, group).await {
                 Ok(topics) => Group { group_id, topics, ..Group::default() },
                 Err(error) => {
                     let (error_code, error_message) = (error.code.code(), error_message(&error));
@@ -91,17 +91,17 @@ pub(crate) fn describe(broker: &Arc<Broker>, caller: &Caller, request: DescribeS
 async fn describe_group(
     broker: &Arc<Broker>,
     caller: &Caller,
-    submitted: DescribeShareGroupOffsetsRequestGroup<'static>,
+    requested_group: DescribeShareGroupOffsetsRequestGroup<'static>,
 ) -> Result<Vec<Topic<'static>>, ApiError> {
     let wordless = |error: ApiError| ApiError::new(error.code, "");
     share_protocol(&broker.context.image()).map_err(wordless)?;
-    caller.check(Operation::Describe, Resource::group(&submitted.group_id)).map_err(wordless)?;
+    caller.check(Operation::Describe, Resource::group(&requested_group.group_id)).map_err(wordless)?;
     let image = broker.context.image();
     let (mut partitions_by_topic, mut others) = (PartitionsByTopicId::new(), Vec::new());
-    match submitted.topics {
+    match requested_group.topics {
         None => {
-            let reply = run_on_group(broker, caller, &submitted.group_id, |groups, cx, effects| {
-                groups.list_share_partitions(cx, &submitted.group_id, effects);
+            let reply = run_on_group(broker, caller, &requested_group.group_id, |groups, cx, effects| {
+                groups.list_share_partitions(cx, &requested_group.group_id, effects);
             });
             let group_coordinator::Reply::SharePartitions(known) = reply.await? else {
                 return Err(unexpected_reply_error());
@@ -125,7 +125,7 @@ async fn describe_group(
             }
         }
     }
-    let group: Arc<str> = (*submitted.group_id).into();
+    let group: Arc<str> = (*requested_group.group_id).into();
     let mut summaries: BTreeMap<(Uuid, i32), Summary> = BTreeMap::new();
     for (topic, (_, partitions)) in &partitions_by_topic {
         for partition in partitions {

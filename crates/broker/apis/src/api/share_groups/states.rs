@@ -49,15 +49,15 @@ fn submit_and_respond<T: 'static, R: Response + 'static>(
     Reply::Deferred(Box::pin(async move {
         let mut results = Vec::with_capacity(waiting.len());
         for (topic, partitions) in waiting {
-            let mut state = Vec::with_capacity(partitions.len());
+            let mut partition_results = Vec::with_capacity(partitions.len());
             for (index, reply) in partitions {
                 let outcome: Result<Said, ApiError> = match reply {
                     Ok(reply) => reply.await.unwrap_or_else(|_| Err(not_coordinator_error())),
                     Err(error) => Err(error),
                 };
-                state.push(partition(index, to_partition_outcome(outcome)));
+                partition_results.push(partition(index, to_partition_outcome(outcome)));
             }
-            results.push((topic, state));
+            results.push((topic, partition_results));
         }
         caller.encode_delayed(&respond(results))
     }))
@@ -65,7 +65,7 @@ fn submit_and_respond<T: 'static, R: Response + 'static>(
 
 fn to_partition_outcome(outcome: Result<Said, ApiError>) -> PartitionOutcome {
     match outcome {
-        Ok(results) => (0, None, results),
+        Ok(reply) => (0, None, reply),
         Err(error) => (error.code.code(), Some(error.message).filter(|reason| !reason.is_empty()), Said::Done),
     }
 }
@@ -124,9 +124,9 @@ pub(crate) fn read(coordinators: &Coordinators, caller: &Caller, request: &ReadS
         caller,
         &request.group_id,
         collect_if_valid(requests),
-        |partition, (error_code, error_message, state)| {
+        |partition, (error_code, error_message, reply)| {
             let mut result = r::PartitionResult { partition, error_code, error_message, ..Default::default() };
-            if let Said::Read { state_epoch, start, batches } = state {
+            if let Said::Read { state_epoch, start, batches } = reply {
                 (result.state_epoch, result.start_offset) = (state_epoch, start);
                 let batches = batches.into_iter().map(|batch| r::StateBatch {
                     first_offset: batch.first_offset,
@@ -229,9 +229,9 @@ pub(crate) fn summary(
         caller,
         &request.group_id,
         collect_if_valid(requests),
-        |partition, (error_code, error_message, state)| {
+        |partition, (error_code, error_message, reply)| {
             let mut result = r::PartitionResult { partition, error_code, error_message, ..Default::default() };
-            if let Said::Summary(summary) = state {
+            if let Said::Summary(summary) = reply {
                 result.state_epoch = summary.state_epoch;
                 result.leader_epoch = summary.leader_epoch;
                 result.start_offset = summary.start;

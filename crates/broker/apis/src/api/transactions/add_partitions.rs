@@ -101,7 +101,7 @@ async fn validate_and_add(broker: &Broker, client: Option<&Caller>, add: &Add) -
         return vec![api_error.code; add.partitions.len()];
     }
     let image = broker.context.image();
-    let error = |(topic, partition): &(Box<str>, i32)| {
+    let partition_error = |(topic, partition): &(Box<str>, i32)| {
         if let Some(client) = client
             && client.check(Operation::Write, Resource::topic(topic)).is_err()
         {
@@ -110,9 +110,12 @@ async fn validate_and_add(broker: &Broker, client: Option<&Caller>, add: &Add) -
         let exists = image.topics().by_name(topic).is_some_and(|topic| topic.partition(*partition).is_some());
         (!exists).then_some(ErrorCode::UnknownTopicOrPartition)
     };
-    let faults: Vec<Option<ErrorCode>> = add.partitions.iter().map(error).collect();
+    let faults: Vec<Option<ErrorCode>> = add.partitions.iter().map(partition_error).collect();
     if faults.iter().any(Option::is_some) {
-        return faults.into_iter().map(|error| error.unwrap_or(ErrorCode::OperationNotAttempted)).collect();
+        return faults
+            .into_iter()
+            .map(|partition_error| partition_error.unwrap_or(ErrorCode::OperationNotAttempted))
+            .collect();
     }
     match run_on_shard(&broker.coordinators, &add.id, |all, now, ticket, effects| {
         all.add(now, ticket, add.clone(), effects)

@@ -14,7 +14,7 @@ const SEEDS: u64 = 300;
 /// Identifies a follower's fetch by follower, leader epoch and sequence number.
 #[derive(Clone, Copy, Debug)]
 struct FollowerFetchId {
-    from: Follower,
+    follower: Follower,
     epoch: i32,
     sequence: u64,
 }
@@ -149,10 +149,10 @@ impl Simulation {
         let node = &mut self.nodes[at];
         let Some(replica) = node.replica.as_ref().filter(|replica| !replica.is_leader()) else { return };
         let offset = replica.fetch_offset().0 as usize;
-        let from = Follower { node: id(at), broker_epoch: BrokerEpoch(node.broker_epoch) };
+        let follower = Follower { node: id(at), broker_epoch: BrokerEpoch(node.broker_epoch) };
         let last_epoch = offset.checked_sub(1).map_or(-1, |last| node.log[last].0);
         node.last_fetch_seq += 1;
-        let fetch_id = FollowerFetchId { from, epoch: replica.leader().1.0, sequence: node.last_fetch_seq };
+        let fetch_id = FollowerFetchId { follower, epoch: replica.leader().1.0, sequence: node.last_fetch_seq };
         self.network.push(Message::Fetch { fetch_id, offset, last_epoch });
     }
 
@@ -202,7 +202,7 @@ impl Simulation {
             self.network.push(Message::Diverging { fetch_id, diverging_epoch: epoch_end });
             return;
         }
-        replica.on_follower_fetch(self.now, fetch_id.from, Offset(offset as i64));
+        replica.on_follower_fetch(self.now, fetch_id.follower, Offset(offset as i64));
         let records = log[offset..log.len().min(offset + 3)].to_vec();
         let high_watermark = replica.high_watermark();
         self.network.push(Message::Records { fetch_id, offset, records, high_watermark });
@@ -210,7 +210,7 @@ impl Simulation {
 
     /// Returns the follower, if this is still its latest fetch and it follows in the same epoch.
     fn awaiting_follower(&mut self, fetch_id: FollowerFetchId) -> Option<&mut Node> {
-        let node = &mut self.nodes[fetch_id.from.node.0 as usize];
+        let node = &mut self.nodes[fetch_id.follower.node.0 as usize];
         let replica = node.replica.as_ref()?;
         let same = !replica.is_leader() && replica.leader().1.0 == fetch_id.epoch;
         (same && node.last_fetch_seq == fetch_id.sequence).then_some(node)

@@ -87,7 +87,7 @@ pub(super) fn new_subscriber(
     let release_memory = environment.release_memory;
     let (partitions, config) = (Arc::clone(partitions), Arc::clone(config));
     let (groups, transactions) = (Arc::clone(&coordinators.groups), Arc::clone(&coordinators.transactions));
-    let (share_states, shares) = (Arc::clone(&coordinators.share_states), Arc::clone(&coordinators.shares));
+    let (share_states, shares) = (Arc::clone(&coordinators.share_states), Arc::clone(&coordinators.share_partitions));
     let replicas = Arc::clone(replicas);
     let first = AtomicBool::new(true);
     Box::new(move |new: &MetadataImage, changes: &MetadataChanges| {

@@ -83,7 +83,9 @@ fn write_topic_metrics(partitions: &[GroupPartitionLag], now: Timestamp, out: &m
         ("thalweg_group_lag_seconds", |(sum, _)| {
             sum.lag.time_lag_ms.filter(|_| sum.unreachable_partitions == 0).map(|waiting| waiting as f64 / 1e3)
         }),
-        ("thalweg_group_lost_records", |(sum, _)| (sum.deleted_unread > 0).then_some(sum.deleted_unread as f64)),
+        ("thalweg_group_lost_records", |(sum, _)| {
+            (sum.deleted_unread_offsets > 0).then_some(sum.deleted_unread_offsets as f64)
+        }),
         ("thalweg_group_records_in_transactions", |(sum, _)| {
             (sum.unstable_offsets > 0).then_some(sum.unstable_offsets as f64)
         }),

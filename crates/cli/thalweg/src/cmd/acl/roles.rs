@@ -122,9 +122,8 @@ impl PermissionArg {
 /// Formats operations as a role name if they match a role exactly, and otherwise as a list.
 pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operation>) -> String {
     let is_role = |role: &&Role| {
-        let permissions: BTreeSet<Operation> =
-            PermissionArg::Role(role.name).operations_for(kind).into_iter().collect();
-        permissions.len() > 1 && permissions == *operations
+        let ops: BTreeSet<Operation> = PermissionArg::Role(role.name).operations_for(kind).into_iter().collect();
+        ops.len() > 1 && ops == *operations
     };
     match ROLES.iter().find(is_role) {
         Some(role) => role.name.to_owned(),
@@ -134,20 +133,22 @@ pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operat
 
 /// Prints the operations of each role.
 pub(super) fn print_roles(format: Format) -> Result<(), Failure> {
-    let permissions = |role: &Role| {
-        let entry_kind = |(kind, operations): &(ResourceType, &[Operation])| {
+    let format_permissions = |role: &Role| {
+        let format_entry = |(kind, operations): &(ResourceType, &[Operation])| {
             let names: Vec<String> = operations.iter().map(|operation| operation.name().to_lowercase()).collect();
             format!("{kind}:{}", names.join(","))
         };
-        role.permissions.iter().map(entry_kind).collect::<Vec<_>>().join(" ")
+        role.permissions.iter().map(format_entry).collect::<Vec<_>>().join(" ")
     };
     if format == Format::Json {
         return ROLES
             .iter()
-            .try_for_each(|role| output::json(&json!({ "role": role.name, "permissions": permissions(role) })));
+            .try_for_each(|role| output::json(&json!({ "role": role.name, "permissions": format_permissions(role) })));
     }
-    let rows: Vec<Vec<String>> =
-        ROLES.iter().map(|role| vec![role.name.to_owned(), role.description.to_owned(), permissions(role)]).collect();
+    let rows: Vec<Vec<String>> = ROLES
+        .iter()
+        .map(|role| vec![role.name.to_owned(), role.description.to_owned(), format_permissions(role)])
+        .collect();
     output::table(&["ROLE", "PURPOSE", "PERMISSIONS"], &rows)
 }
 
@@ -168,7 +169,8 @@ mod tests {
 
     #[test]
     fn parses_operations_and_roles() {
-        let on = |word: &str, kind| word.parse::<PermissionArg>().map(|permissions| permissions.operations_for(kind));
+        let on =
+            |word: &str, kind| word.parse::<PermissionArg>().map(|permission_arg| permission_arg.operations_for(kind));
         assert_eq!(on("read", ResourceType::Topic), Ok(vec![Operation::Read]));
         assert_eq!(on("alter-configs", ResourceType::Group), Ok(vec![Operation::AlterConfigs]));
         assert_eq!(on("write", ResourceType::Group), Ok(Vec::new()), "write does not apply to groups");

@@ -2,7 +2,7 @@
 
 use super::{BenchResult, LatencyHistogram};
 use cli_common::output::{Failure, Progress};
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::{Client, Delivery, Producer, ProducerOptions, ProducerRecord};
 use std::collections::VecDeque;
 use tokio::time::Instant;
@@ -38,7 +38,7 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
     let text = random_letters(load.size);
     let (mut in_flight, mut latencies) = (VecDeque::<SentBatch>::new(), LatencyHistogram::new());
     let mut progress = Progress::new("sent", true);
-    let (started, mut since_yield) = (Instant::now(), 0);
+    let (started, mut bytes_since_yield) = (Instant::now(), 0);
     for number in 0..load.records {
         if let Some(rate) = load.rate {
             let due = started + std::time::Duration::from_secs_f64(number as f64 / rate as f64);
@@ -49,18 +49,18 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
         let at = Instant::now();
         let from = number as usize % RANDOM_TEXT_BYTES;
         let value = Some(&text[from..from + load.size]);
-        let record = ProducerRecord { value, timestamp_ms: now_millis(), ..ProducerRecord::default() };
+        let record = ProducerRecord { value, timestamp_ms: now_ms(), ..ProducerRecord::default() };
         let delivery = producer.send(load.topic, &record).await?;
         match in_flight.back_mut().filter(|batch| batch.last_delivery.is_same_batch(&delivery)) {
             Some(batch) => batch.send_times.push(at),
             None => in_flight.push_back(SentBatch { last_delivery: delivery, send_times: vec![at] }),
         }
-        since_yield += load.size;
-        if since_yield >= yield_bytes {
+        bytes_since_yield += load.size;
+        if bytes_since_yield >= yield_bytes {
             // The producer runs on this thread, so yield to let it send.
             tokio::task::yield_now().await;
-            progress.add((since_yield / load.size.max(1)) as u64, since_yield as u64);
-            since_yield = 0;
+            progress.add((bytes_since_yield / load.size.max(1)) as u64, bytes_since_yield as u64);
+            bytes_since_yield = 0;
             record_completed(&mut in_flight, &mut latencies)?;
         }
     }

@@ -3,7 +3,7 @@
 use super::produce::random_letters;
 use super::{BenchResult, LatencyHistogram};
 use cli_common::output::Failure;
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, ProducerRecord, Start};
 use tokio::time::{Duration, Instant};
 
@@ -24,12 +24,8 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
         let at = Instant::now();
         let from = number as usize % (text.len() - size);
         let value = Some(&text[from..from + size]);
-        let record = ProducerRecord {
-            partition: Some(PARTITION),
-            value,
-            timestamp_ms: now_millis(),
-            ..ProducerRecord::default()
-        };
+        let record =
+            ProducerRecord { partition: Some(PARTITION), value, timestamp_ms: now_ms(), ..ProducerRecord::default() };
         let delivery = producer.send(topic, &record).await?;
         let read = async {
             while consumer.position(topic, PARTITION).is_some_and(|position| position <= next) {

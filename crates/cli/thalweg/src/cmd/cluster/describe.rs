@@ -3,7 +3,7 @@
 //! Sections that the cluster does not support, or that the user is not authorized to see, are omitted.
 
 use super::health::MAX_LISTED_PARTITIONS;
-use super::{FEATURE_HEADINGS, feature_as_json, feature_row, inspect};
+use super::{FEATURE_HEADINGS, feature_row, feature_to_json, inspect};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
 use client::{
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use types::ErrorCode;
 
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
-    let health = if_available(admin.check_health().await)?;
+    let health = ok_if_available(admin.check_health().await)?;
     let described = ClusterOverview {
         cluster: admin.describe_cluster().await?,
         features: admin.features().await?,
@@ -22,13 +22,13 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
         health,
     };
     match format {
-        Format::Json => output::json(&described.as_json()),
+        Format::Json => output::json(&described.to_json()),
         Format::Text => described.print(),
     }
 }
 
 /// Returns `None` if the cluster does not support the request or the user is not authorized.
-fn if_available<T>(result: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
+fn ok_if_available<T>(result: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
     match result {
         Err(error) if error.is_unsupported() => Ok(None),
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
@@ -94,7 +94,7 @@ impl ClusterOverview {
         }
     }
 
-    fn as_json(&self) -> Value {
+    fn to_json(&self) -> Value {
         let broker = |(node, fenced): &(BrokerNode, bool)| {
             json!({
                 "id": node.id, "host": node.host, "port": node.port, "rack": node.rack, "fenced": fenced,
@@ -103,18 +103,18 @@ impl ClusterOverview {
         json!({
             "cluster_id": self.cluster.cluster_id, "controller": self.cluster.controller_id,
             "brokers": self.cluster.brokers.iter().map(broker).collect::<Vec<_>>(),
-            "quorum": self.quorum.as_ref().map(quorum_as_json),
-            "features": self.features.iter().map(feature_as_json).collect::<Vec<_>>(),
-            "nodes": self.nodes().iter().map(Node::as_json).collect::<Vec<_>>(),
-            "under_replicated": self.health.as_ref().map(under_replicated_as_json),
+            "quorum": self.quorum.as_ref().map(quorum_to_json),
+            "features": self.features.iter().map(feature_to_json).collect::<Vec<_>>(),
+            "nodes": self.nodes().iter().map(Node::to_json).collect::<Vec<_>>(),
+            "under_replicated": self.health.as_ref().map(under_replicated_to_json),
         })
     }
 
     fn print(&self) -> Result<(), Failure> {
         output::print_line(format_args!(
-            "cluster {}, {} brokers",
+            "cluster {}, {}",
             self.cluster.cluster_id,
-            self.cluster.brokers.len()
+            output::plural(self.cluster.brokers.len(), "broker")
         ))?;
         let rows: Vec<_> = self.nodes().iter().map(Node::row).collect();
         output::table(&["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"], &rows)?;
@@ -139,7 +139,7 @@ impl ClusterOverview {
 }
 
 impl Node {
-    fn as_json(&self) -> Value {
+    fn to_json(&self) -> Value {
         json!({
             "id": self.id, "roles": self.roles, "address": self.address, "rack": self.rack,
             "metadata_lag": self.metadata_lag, "fenced": self.is_fenced,
@@ -160,7 +160,7 @@ impl Node {
     }
 }
 
-fn quorum_as_json(quorum: &QuorumDescription) -> Value {
+fn quorum_to_json(quorum: &QuorumDescription) -> Value {
     let replica = |replica: &QuorumReplica| json!({"node": replica.node_id, "log_end_offset": replica.log_end_offset});
     json!({
         "leader": quorum.leader_id, "leader_epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
@@ -191,7 +191,7 @@ fn under_replicated(health: &ClusterHealth) -> Vec<&HealthProblem> {
     health.problems.iter().filter(|problem| is_partition(&problem.subject)).collect()
 }
 
-fn under_replicated_as_json(health: &ClusterHealth) -> Value {
+fn under_replicated_to_json(health: &ClusterHealth) -> Value {
     let faults = under_replicated(health);
     let to_json =
         |problem: &&HealthProblem| json!({"partition": problem.subject, "reason": problem.reason, "fix": problem.fix});

@@ -13,7 +13,9 @@ pub(super) const MAX_LISTED_PARTITIONS: usize = 50;
 /// caught up.
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     let ClusterHealth { problems, brokers, topics, partitions, .. } = admin.check_health().await?;
-    let summary = format!("{brokers} brokers, {topics} topics, {partitions} partitions");
+    let summary =
+        [output::plural(brokers, "broker"), output::plural(topics, "topic"), output::plural(partitions, "partition")]
+            .join(", ");
     if format == Format::Json {
         let problems_json: Vec<_> = problems
             .iter()

@@ -3,7 +3,7 @@
 use crate::names;
 use cli_common::options::Format;
 use cli_common::output::{self, Failure, size};
-use cli_common::time::{format_millis, now_millis};
+use cli_common::time::{format_millis, now_ms};
 use client::{Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, SupportedApi};
 use metadata::{METADATA_VERSION, MetadataVersion};
 use serde_json::json;
@@ -16,7 +16,7 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
     for broker in &brokers {
         for dir in admin.describe_log_dirs(*broker).await? {
             if format == Format::Json {
-                output::json(&log_dir_as_json(*broker, &dir))?;
+                output::json(&log_dir_to_json(*broker, &dir))?;
                 continue;
             }
             dirs.push(log_dir_row(*broker, &dir));
@@ -64,7 +64,7 @@ fn select_brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32
     Ok(serving)
 }
 
-fn log_dir_as_json(broker: i32, dir: &LogDirDescription) -> serde_json::Value {
+fn log_dir_to_json(broker: i32, dir: &LogDirDescription) -> serde_json::Value {
     let replicas = dir.replicas.iter().map(|one| {
         json!({
             "topic": one.topic, "partition": one.partition, "bytes": one.size_bytes, "offset_lag": one.offset_lag,
@@ -114,7 +114,7 @@ pub(super) async fn quorum(admin: &Admin, format: Format) -> Result<(), Failure>
         "leader {} in epoch {}, high watermark {}",
         quorum.leader_id, quorum.leader_epoch, quorum.high_watermark
     ))?;
-    let now = now_millis();
+    let now = now_ms();
     let row = |(replica, role): &(&QuorumReplica, &str)| {
         let role = if replica.node_id == quorum.leader_id { "leader" } else { role };
         let ago = |at: i64| if at < 0 { "-".to_owned() } else { format!("{} ms ago", (now - at).max(0)) };
@@ -173,7 +173,7 @@ pub(super) async fn features(admin: &Admin, change: FeatureChange, format: Forma
     let known = admin.features().await?;
     if change.release.is_none() && change.set.is_empty() {
         if format == Format::Json {
-            return known.iter().try_for_each(|feature| output::json(&super::feature_as_json(feature)));
+            return known.iter().try_for_each(|feature| output::json(&super::feature_to_json(feature)));
         }
         return output::table(&super::FEATURE_HEADINGS, &known.iter().map(super::feature_row).collect::<Vec<_>>());
     }

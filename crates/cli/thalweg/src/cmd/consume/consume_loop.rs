@@ -32,7 +32,7 @@ enum Source {
 }
 
 /// The partitions being consumed, and the progress in each.
-pub(super) struct ConsumeProgress<'a> {
+pub(super) struct ConsumeLoop<'a> {
     client: &'a Client,
     command: &'a ConsumeArgs,
     source: Source,
@@ -44,14 +44,14 @@ pub(super) struct ConsumeProgress<'a> {
     /// Offsets still to commit for a group: the offset after the last printed record of each partition.
     uncommitted_offsets: BTreeMap<TopicPartition, i64>,
     last_commit_at: Instant,
-    remaining: u64,
-    progress: Progress,
+    remaining_records: u64,
+    progress_bar: Progress,
     out: Vec<u8>,
 }
 
-impl<'a> ConsumeProgress<'a> {
+impl<'a> ConsumeLoop<'a> {
     /// Resolves the topics and the start positions.
-    pub(super) async fn start(client: &'a Client, command: &'a ConsumeArgs) -> Result<ConsumeProgress<'a>, Failure> {
+    pub(super) async fn start(client: &'a Client, command: &'a ConsumeArgs) -> Result<ConsumeLoop<'a>, Failure> {
         let topics = names::topics(&Admin::new(client.clone()), &command.topic).await?;
         let isolation = command.isolation();
         let offset_reset = offset_reset_policy(command.from, command.follow || command.group.is_some());
@@ -70,7 +70,7 @@ impl<'a> ConsumeProgress<'a> {
                 Source::Member(Box::new(GroupConsumer::new(client.clone(), options)))
             }
         };
-        let mut reading = ConsumeProgress {
+        let mut reading = ConsumeLoop {
             client,
             command,
             isolation,
@@ -79,8 +79,8 @@ impl<'a> ConsumeProgress<'a> {
             end_offsets: BTreeMap::new(),
             uncommitted_offsets: BTreeMap::new(),
             last_commit_at: Instant::now(),
-            remaining: command.count.unwrap_or(u64::MAX),
-            progress: Progress::new("read", !io::stdout().is_terminal()),
+            remaining_records: command.count.unwrap_or(u64::MAX),
+            progress_bar: Progress::new("read", !io::stdout().is_terminal()),
             out: Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES),
         };
         if command.group.is_none() {
@@ -137,7 +137,7 @@ impl<'a> ConsumeProgress<'a> {
 
     fn is_done(&self) -> bool {
         let waits = self.is_joining || (self.command.follow && self.command.group.is_some());
-        self.remaining == 0 || (self.end_offsets.is_empty() && !waits)
+        self.remaining_records == 0 || (self.end_offsets.is_empty() && !waits)
     }
 
     /// Prints records until a stop condition is reached.
@@ -148,8 +148,8 @@ impl<'a> ConsumeProgress<'a> {
             Ok(()) => self.commit().await,
             failed => failed,
         };
-        self.progress.end();
-        if read.is_ok() && self.progress.records == 0 && !self.command.follow {
+        self.progress_bar.end();
+        if read.is_ok() && self.progress_bar.records == 0 && !self.command.follow {
             output::print_empty_notice(
                 self.command.connection.output,
                 "no records to read; use --follow to wait for new records",
@@ -193,7 +193,7 @@ impl<'a> ConsumeProgress<'a> {
                     return Err(Failure::msg(format!("timed out before the end of {topics}: no records received for {seconds} s")));
                 }
             };
-            let (before, was_joining) = (self.progress.records, self.is_joining);
+            let (before, was_joining) = (self.progress_bar.records, self.is_joining);
             match polled {
                 GroupConsumerEvent::Records(polled) => {
                     polled.iter().try_for_each(|records| self.print_records(records, printer))?
@@ -206,7 +206,7 @@ impl<'a> ConsumeProgress<'a> {
                 }
             }
             // With --follow, a poll can return without records (such as for a new end offset), which is not activity.
-            if !follow || was_joining || self.progress.records > before {
+            if !follow || was_joining || self.progress_bar.records > before {
                 last_activity = Instant::now();
             }
             // With --follow, print each record as it arrives.
@@ -251,10 +251,12 @@ impl<'a> ConsumeProgress<'a> {
 
     fn print_records(&mut self, records: &PartitionRecords, printer: &Printer) -> Result<(), Failure> {
         let tp = (records.topic.to_string(), records.partition);
-        let Some(end) = self.end_offsets.get(&tp).copied().filter(|_| self.remaining > 0) else { return Ok(()) };
+        let Some(end) = self.end_offsets.get(&tp).copied().filter(|_| self.remaining_records > 0) else {
+            return Ok(());
+        };
         let (mut count, mut bytes, mut next) = (0, 0, records.next_offset());
         let mut failed = None;
-        let (out, left) = (&mut self.out, &mut self.remaining);
+        let (out, left) = (&mut self.out, &mut self.remaining_records);
         records.for_each(&mut |record| {
             if record.offset.0 >= end || *left == 0 {
                 next = record.offset.0;
@@ -272,7 +274,7 @@ impl<'a> ConsumeProgress<'a> {
             }
             ControlFlow::Continue(())
         })?;
-        self.progress.add(count, bytes);
+        self.progress_bar.add(count, bytes);
         if next >= end {
             self.stop_partition(&tp);
         }

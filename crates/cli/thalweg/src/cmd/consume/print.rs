@@ -1,7 +1,7 @@
 //! Formats records for stdout.
 
 use crate::cmd::schema::records::Decoder;
-use cli_common::output::bytes_as_json;
+use cli_common::output::bytes_to_json;
 use record::RecordView;
 use serde_json::{Value, json};
 
@@ -106,7 +106,7 @@ impl Printer {
 
     fn write_record(&self, topic: &str, partition: i32, record: &RecordView<'_>, out: &mut Vec<u8>) {
         if self.json {
-            out.extend_from_slice(as_json(topic, partition, record).to_string().as_bytes());
+            out.extend_from_slice(record_to_json(topic, partition, record).to_string().as_bytes());
             out.push(b'\n');
             return;
         }
@@ -136,11 +136,11 @@ fn write_headers(record: &RecordView<'_>, out: &mut Vec<u8>) {
     }
 }
 
-fn as_json(topic: &str, partition: i32, record: &RecordView<'_>) -> Value {
+fn record_to_json(topic: &str, partition: i32, record: &RecordView<'_>) -> Value {
     let headers: Vec<Value> =
-        record.headers().map(|(key, value)| json!({"key": key, "value": bytes_as_json(value)})).collect();
+        record.headers().map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)})).collect();
     json!({
         "topic": topic, "partition": partition, "offset": record.offset.0, "timestamp": record.timestamp.0,
-        "key": bytes_as_json(record.key), "value": bytes_as_json(record.value), "headers": headers,
+        "key": bytes_to_json(record.key), "value": bytes_to_json(record.value), "headers": headers,
     })
 }

@@ -84,7 +84,7 @@ async fn change(producer: &Producer, topic: &str, account: u64, amount: i64) -> 
         partition: Some(0),
         key: Some(account.as_bytes()),
         value: Some(amount.as_bytes()),
-        timestamp_ms: cli_common::time::now_millis(),
+        timestamp_ms: cli_common::time::now_ms(),
         ..ProducerRecord::default()
     };
     producer.send(topic, &record).await?;

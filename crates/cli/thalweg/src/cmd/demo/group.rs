@@ -37,7 +37,7 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let admin = Admin::new(client.clone());
         let name = format!("{}-pricing", plan.topic);
-        let lag = commit_half(&client, &admin, plan, &name).await?;
+        let lag = commit_midpoint_offsets(&client, &admin, plan, &name).await?;
         let coordinator = admin.describe_group(&name, false).await?.coordinator;
         let topic = client.refresh_topic(&plan.topic, false).await?;
         let group = Group { client, coordinator, name, topic: plan.topic.clone(), topic_id: topic.id };
@@ -57,7 +57,7 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
 }
 
 /// Commits the midpoint of each partition and returns the remaining lag in records.
-async fn commit_half(client: &Client, admin: &Admin, plan: &Plan, group: &str) -> Result<i64, Failure> {
+async fn commit_midpoint_offsets(client: &Client, admin: &Admin, plan: &Plan, group: &str) -> Result<i64, Failure> {
     let mut offsets: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
     for partition in &client.refresh_topic(&plan.topic, false).await?.partitions {
         let (start, end) = client.offset_range(&plan.topic, partition.partition, Isolation::ReadUncommitted).await?;

@@ -79,7 +79,7 @@ impl Nodes {
             std::fs::write(&file, text).map_err(path_error(&file))?;
             nodes.members.push(Member { id, address: *address, dir, process: None });
         }
-        nodes.members.iter_mut().try_for_each(Member::run)?;
+        nodes.members.iter_mut().try_for_each(Member::spawn)?;
         nodes.members.iter_mut().try_for_each(Member::wait_ready)?;
         Ok(nodes)
     }
@@ -121,7 +121,7 @@ impl Nodes {
         timed.await.map_err(internal_error)??;
         let max_ack_gap = Duration::from_micros(timing.max_gap_us.load(Ordering::Acquire));
         let member = self.members.iter_mut().find(|member| member.id == node).ok_or_else(|| internal_error(()))?;
-        member.run()?;
+        member.spawn()?;
         member.wait_ready()?;
         Ok((report, NodeKillReport { node, events_before_kill, max_ack_gap }))
     }
@@ -160,7 +160,7 @@ impl Drop for Nodes {
 }
 
 impl Member {
-    fn run(&mut self) -> Result<(), Failure> {
+    fn spawn(&mut self) -> Result<(), Failure> {
         let log = self.dir.join("log");
         let log = File::options().create(true).append(true).open(&log).map_err(path_error(&log))?;
         let executable = std::env::current_exe().map_err(path_error(Path::new("thalweg")))?;

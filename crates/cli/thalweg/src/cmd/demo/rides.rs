@@ -47,7 +47,7 @@ pub(super) struct Plan {
     pub(super) partitions: i32,
     pub(super) records: u64,
     pub(super) producers: usize,
-    pub(super) consumers: usize,
+    pub(super) consumer_count: usize,
     /// Start time in milliseconds since the Unix epoch.
     pub(super) start_ms: u64,
     /// The replication factor.
@@ -108,9 +108,9 @@ fn event_count_for_key(records: u64, keys: usize, key: usize) -> u64 {
 
 pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     let plan = Arc::new(plan.clone());
-    let start_offsets = Arc::new(block_on(prepare(&plan))?);
+    let start_offsets = Arc::new(block_on(prepare_topic(&plan))?);
     let started = Instant::now();
-    let readers = start(plan.consumers, "consumer", |index| {
+    let readers = start(plan.consumer_count, "consumer", |index| {
         let (plan, start_offsets) = (Arc::clone(&plan), Arc::clone(&start_offsets));
         move || block_on(read(&plan, &start_offsets, index))
     })?;
@@ -128,9 +128,9 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
 }
 
 /// Reads and verifies all events again. Returns the number read.
-pub(super) fn read_again(plan: &Plan, report: &Report) -> Result<u64, Failure> {
+pub(super) fn reread_events(plan: &Plan, report: &Report) -> Result<u64, Failure> {
     let (plan, starts) = (Arc::new(plan.clone()), Arc::new(report.start_offsets.clone()));
-    let readers = start(plan.consumers, "consumer", |index| {
+    let readers = start(plan.consumer_count, "consumer", |index| {
         let (plan, starts) = (Arc::clone(&plan), Arc::clone(&starts));
         move || block_on(read(&plan, &starts, index))
     })?;
@@ -190,7 +190,7 @@ async fn ensure_topic_with(
 }
 
 /// Creates the topic if needed and returns each partition's end offset, where this run starts.
-async fn prepare(plan: &Plan) -> Result<BTreeMap<i32, i64>, Failure> {
+async fn prepare_topic(plan: &Plan) -> Result<BTreeMap<i32, i64>, Failure> {
     let client = connect(plan).await?;
     ensure_topic_with(&client, &plan.topic, plan.partitions, plan.replicas, plan.configs).await?;
     end_offsets(&client, plan).await
@@ -270,7 +270,7 @@ impl Check<'_> {
 /// Reads every `consumers`-th partition until all of its events have arrived. Returns the number of events.
 async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<u64, Failure> {
     let mut consumer = Consumer::new(connect(plan).await?, ConsumerOptions::default());
-    let is_mine = |partition: i32| partition as usize % plan.consumers == index;
+    let is_mine = |partition: i32| partition as usize % plan.consumer_count == index;
     let keys = keys();
     let mut check = Check { plan, next: HashMap::new(), missing: 0, expected: String::new(), error: None };
     for (number, key) in keys.iter().enumerate() {
@@ -339,7 +339,7 @@ mod tests {
             partitions: 1,
             records,
             producers: 1,
-            consumers: 1,
+            consumer_count: 1,
             start_ms: 1_800_000_000_000,
             replicas: 1,
             configs: &[],

@@ -33,7 +33,7 @@ pub(super) fn run(plan: &Plan, store: &Path) -> Result<(), Failure> {
     plan.progress.finish_and_clear();
     let left = cli_common::runtime::block_on(wait_for_offload(plan))?;
     let started = Instant::now();
-    let read = rides::read_again(plan, &report)?;
+    let read = rides::reread_events(plan, &report)?;
     print_results(&report, store, left, read, started.elapsed())
 }
 

@@ -1,6 +1,6 @@
 //! Checks of the local machine: resource limits, and the node that a `server.properties` describes.
 
-use super::{Finding, MIN_FREE_DISK_RATIO, nearly_full};
+use super::{Finding, MIN_FREE_DISK_RATIO, nearly_full_disk_finding};
 use cli_common::output::Failure;
 use cli_common::properties::load_properties;
 use config::NodeConfig;
@@ -64,7 +64,7 @@ fn log_dir(dir: &Path) -> Option<Finding> {
     }
     let volume = rustix::fs::statvfs(dir).ok()?;
     let (free, total) = (volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize);
-    ((free as f64) < MIN_FREE_DISK_RATIO * total as f64).then(|| nearly_full(subject, free, total))
+    ((free as f64) < MIN_FREE_DISK_RATIO * total as f64).then(|| nearly_full_disk_finding(subject, free, total))
 }
 
 #[cfg(test)]

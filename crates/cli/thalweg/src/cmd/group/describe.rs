@@ -3,7 +3,7 @@
 use super::{explain_group_error, lag, rebalance_history};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::{
     Admin, CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, Isolation, NextRecord,
     TopicPartition,
@@ -47,7 +47,7 @@ pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: 
             count(&mut rows, &report);
         }
         match format {
-            Format::Json => output::json(&as_json(&group, &rows, reason)?)?,
+            Format::Json => output::json(&group_to_json(&group, &rows, reason)?)?,
             Format::Text => {
                 if number > 0 {
                     output::print_line("")?;
@@ -111,7 +111,7 @@ async fn rows(
         }
     }
     let lags = admin.group_lag(&requested).await?;
-    let now = now_millis();
+    let now = now_ms();
     let row = |(topic_partition, lag): (TopicPartition, GroupLag)| Row {
         seconds: seconds(&lag, now),
         records: lag.records(),
@@ -158,12 +158,12 @@ fn print(group: &GroupDescription, rows: &[Row]) -> Result<(), Failure> {
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", assignor {}", group.assignor) };
     let epoch = group.epoch.map(|epoch| format!(", epoch {epoch}")).unwrap_or_default();
     output::print_line(format_args!(
-        "group {}, {}, {}{}{epoch}, {} members, coordinator {}",
+        "group {}, {}, {}{}{epoch}, {}, coordinator {}",
         output::sanitize(&group.id),
         group.group_type,
         output::sanitize(&group.state),
         output::sanitize(&assignor),
-        group.members.len(),
+        output::plural(group.members.len(), "member"),
         group.coordinator
     ))?;
     if !group.members.is_empty() {
@@ -191,7 +191,7 @@ fn member_row(member: &GroupMember) -> Vec<String> {
         Some(none) if none.is_empty() => "-".to_owned(),
         Some(topics) => topics
             .iter()
-            .map(|(topic, of)| format!("{topic}:{}", output::format_ranges(of)))
+            .map(|(topic, partition_ids)| format!("{topic}:{}", output::format_ranges(partition_ids)))
             .collect::<Vec<_>>()
             .join(" "),
     };
@@ -248,7 +248,7 @@ fn row_note(row: &Row) -> Option<String> {
     })
 }
 
-fn as_json(group: &GroupDescription, rows: &[Row], reason: bool) -> Result<Value, Failure> {
+fn group_to_json(group: &GroupDescription, rows: &[Row], reason: bool) -> Result<Value, Failure> {
     let member = |member: &GroupMember| {
         json!({
             "member": member.id, "instance": member.instance_id, "client": member.client_id, "host": member.client_host,
@@ -311,9 +311,9 @@ mod tests {
         let deleted = row(Some(4), (6, 9), NextRecord::Deleted { log_start_offset: 6 });
         assert_eq!(offset_row(&deleted)[2..6], ["4", "9", "3", "deleted"]);
         assert!(row_note(&deleted).is_some_and(|note| note.contains("next 2 records were deleted")));
-        let gone = row(Some(4), (-1, -1), NextRecord::CaughtUp);
-        assert_eq!(offset_row(&gone)[2..6], ["4", "-", "-", "-"]);
-        assert!(row_note(&gone).is_some_and(|note| note.contains("no longer exists")));
+        let deleted_topic = row(Some(4), (-1, -1), NextRecord::CaughtUp);
+        assert_eq!(offset_row(&deleted_topic)[2..6], ["4", "-", "-", "-"]);
+        assert!(row_note(&deleted_topic).is_some_and(|note| note.contains("no longer exists")));
         let offline = row(Some(4), (-1, -1), NextRecord::Unreachable);
         assert_eq!(offset_row(&offline)[2..6], ["4", "-", "-", "-"]);
         assert!(row_note(&offline).is_some_and(|note| note.contains("has no leader")));

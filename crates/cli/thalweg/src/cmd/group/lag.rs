@@ -113,15 +113,16 @@ fn summary_lines(group: &str, report: &Value) -> Vec<String> {
     };
     let at_most = if report["is_upper_bound"] == true { "at most " } else { "" };
     let trend = report["trend"]["text"].as_str().unwrap_or_default();
-    let mut lines = vec![format!("group {}: {at_most}{}; {trend}", output::sanitize(group), format_lag(report))];
-    let held = &report["most_lagging"];
-    if let Some(topic) = held["topic"].as_str() {
-        let by = held["member"].as_str().map_or("unassigned".to_owned(), |member| format!("consumer {member}"));
+    let mut lines =
+        vec![format!("group {}: {at_most}{}; the group {trend}", output::sanitize(group), format_lag(report))];
+    let most_lagging = &report["most_lagging"];
+    if let Some(topic) = most_lagging["topic"].as_str() {
+        let by = most_lagging["member"].as_str().map_or("unassigned".to_owned(), |member| format!("consumer {member}"));
         lines.push(
             output::sanitize(&format!(
                 "most lag in partition {topic}-{} ({by}): {}",
-                held["partition"],
-                format_lag(held)
+                most_lagging["partition"],
+                format_lag(most_lagging)
             ))
             .into_owned(),
         );
@@ -222,7 +223,7 @@ mod tests {
         assert_eq!(
             actual,
             [
-                "group billing: 1,500 records behind, time lag 12.5 s; will catch up in about 12 minutes",
+                "group billing: 1,500 records behind, time lag 12.5 s; the group will catch up in about 12 minutes",
                 "most lag in partition rides-1 (consumer m-1): 1,400 records behind, time lag 12.5 s",
             ]
         );

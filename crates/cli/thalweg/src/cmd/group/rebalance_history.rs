@@ -47,15 +47,15 @@ fn rebalance_lines(rebalance: &Value) -> Vec<String> {
     lines.push(match rebalance["took_ms"].as_u64() {
         Some(_) if rebalance["is_rebalance"] == false => {
             format!(
-                "{started}  no rebalance, generation {} continues with {} members",
+                "{started}  no rebalance, generation {} continues with {}",
                 number("generation"),
-                number("members")
+                output::plural(number("members"), "member")
             )
         }
         Some(duration_ms) => format!(
-            "{started}  rebalance to generation {} with {} members, took {duration_ms} ms",
+            "{started}  rebalance to generation {} with {}, took {duration_ms} ms",
             number("generation"),
-            number("members")
+            output::plural(number("members"), "member")
         ),
         None => format!("{started}  rebalance in progress"),
     });

@@ -7,7 +7,7 @@ use crate::position::{Position, position};
 use clap::Args;
 use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
-use cli_common::time::{now_millis, parse_duration_millis, parse_millis};
+use cli_common::time::{now_ms, parse_duration_millis, parse_millis};
 use client::{Admin, CommittedOffset, DescribeGroupOptions, Isolation, TopicPartition};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +70,7 @@ pub(crate) struct Topic {
 
 impl Topic {
     /// Returns the topic name if no partitions are selected.
-    pub(super) fn whole_topic(&self) -> Option<String> {
+    pub(super) fn name_if_all_partitions(&self) -> Option<String> {
         self.partitions.is_empty().then(|| self.name.clone())
     }
 }
@@ -161,9 +161,9 @@ async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> 
             Ok(())
         }
         Ok(found) => Err(Failure::msg(format_args!(
-            "group {group} is in state {} with {} members: stop them first, or their commits would undo the reset",
+            "group {group} is in state {} with {}: stop all members first, or their commits would undo the reset",
             found.state,
-            found.members.len()
+            output::plural(found.members.len(), "member")
         ))),
         // A new group will start at the offsets set here.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(()),
@@ -218,7 +218,7 @@ async fn target(
         };
         old_offset.saturating_add(by)
     } else if let Some(millis) =
-        new_offset.to_datetime.or_else(|| Some(now_millis().saturating_sub(new_offset.by_duration?)))
+        new_offset.to_datetime.or_else(|| Some(now_ms().saturating_sub(new_offset.by_duration?)))
     {
         // A partition with no record at or after that time is reset to its end offset.
         match admin.client().list_offset(topic, partition, millis, isolation).await?.0 {
@@ -271,9 +271,10 @@ mod tests {
 
     #[test]
     fn parses_topics_with_and_without_partitions() {
-        let of = |name: &str, partitions: &[i32]| Ok(Topic { name: name.to_owned(), partitions: partitions.to_vec() });
-        assert_eq!(topic("rides"), of("rides", &[]));
-        assert_eq!(topic("rides:0,2"), of("rides", &[0, 2]));
+        let parsed =
+            |name: &str, partitions: &[i32]| Ok(Topic { name: name.to_owned(), partitions: partitions.to_vec() });
+        assert_eq!(topic("rides"), parsed("rides", &[]));
+        assert_eq!(topic("rides:0,2"), parsed("rides", &[0, 2]));
         for bad in ["", ":1", "rides:", "rides:x", "rides:-1", "rides:1,"] {
             assert!(topic(bad).is_err(), "{bad}");
         }

@@ -51,7 +51,7 @@ pub(super) struct Member {
     /// Whether the node is the active controller.
     pub(super) is_active_controller: bool,
     /// Whether the node runs a release before 4.4.
-    pub(super) is_old_release: bool,
+    pub(super) is_before_4_4: bool,
     /// The configs in the node's file, excluding secrets.
     pub(super) set: BTreeMap<String, String>,
 }
@@ -84,8 +84,8 @@ impl ClusterInventory {
         for (broker, _) in admin.describe_cluster().await?.brokers {
             let configs = admin.describe_configs(&ConfigResource::Broker(Some(broker.id))).await;
             let served = admin.api_versions(broker.id).await;
-            let is_old_release = served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
-            members.push(Member { is_old_release, ..member(&quorum, broker.id, broker.address(), configs) });
+            let is_before_4_4 = served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
+            members.push(Member { is_before_4_4, ..member(&quorum, broker.id, broker.address(), configs) });
         }
         for (id, endpoints) in &quorum.controllers {
             if let Some(at) = endpoints.first().filter(|_| members.iter().all(|member| member.id != *id)) {
@@ -134,7 +134,7 @@ fn member(quorum: &QuorumDescription, id: i32, address: String, configs: Result<
         implementation,
         is_voter: quorum.voters.iter().any(|voter| voter.node_id == id),
         is_active_controller: quorum.leader_id == id,
-        is_old_release: false,
+        is_before_4_4: false,
         set: set.collect(),
     }
 }

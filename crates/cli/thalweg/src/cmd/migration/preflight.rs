@@ -55,7 +55,7 @@ pub(super) fn find(
 fn check_release(member: &Member) -> Option<PreflightFailure> {
     let reason = "runs an Apache Kafka release older than 4.4, which uses a different inter-node protocol";
     let fix = "upgrade all nodes to Apache Kafka 4.4 first";
-    member.is_old_release.then(|| PreflightFailure::new(format!("node {}", member.id), reason, fix))
+    member.is_before_4_4.then(|| PreflightFailure::new(format!("node {}", member.id), reason, fix))
 }
 
 /// Returns the errors that Thalweg would report when started with the node's config file.
@@ -124,7 +124,7 @@ mod tests {
             implementation: Some(NodeImplementation::Kafka),
             is_voter: true,
             is_active_controller: id == 1,
-            is_old_release: false,
+            is_before_4_4: false,
             set: set.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         }
     }
@@ -165,7 +165,7 @@ mod tests {
             reason: "is stopped".into(),
             fix: "start it".into(),
         });
-        inventory.members[0].is_old_release = true;
+        inventory.members[0].is_before_4_4 = true;
         inventory.members[1].set.insert("authorizer.class.name".to_owned(), "com.example.Own".to_owned());
         inventory.members.pop();
         for (name, replicas, min_insync_replicas) in [("single", 1, 1), ("strict", 3, 3)] {
@@ -183,9 +183,9 @@ mod tests {
             "controllers",
         ];
         assert_eq!(abouts, expected, "{found:?}");
-        let fix = |at: usize| found[at].fix.as_str();
-        assert_eq!(fix(4), "`thalweg cluster move single --to 1,2 --execute`");
-        assert_eq!(fix(5), "`thalweg config set --topic strict min.insync.replicas=2`");
+        let fix_at = |at: usize| found[at].fix.as_str();
+        assert_eq!(fix_at(4), "`thalweg cluster move single --to 1,2 --execute`");
+        assert_eq!(fix_at(5), "`thalweg config set --topic strict min.insync.replicas=2`");
         let PreflightFailure { reason, .. } = &found[3];
         assert!(reason.contains("com.example.Own") || reason.contains("authorizer.class.name"), "{reason}");
         assert_eq!(find(&inventory, NodeImplementation::Thalweg, true).len(), 4, "downtime was accepted");

@@ -37,7 +37,7 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
             "timestamp" => read.timestamp_ms = Some(parse_number(name, value)?),
             "key" => read.key = bytes(name, value)?,
             "value" => read.value = bytes(name, value)?,
-            "headers" => read.headers = headers(value)?,
+            "headers" => read.headers = parse_headers(value)?,
             _ => {
                 let known = "topic, partition, offset, timestamp, key, value, headers";
                 return Err(format!("unknown field `{}`; valid fields are {known}", name.escape_debug()));
@@ -71,14 +71,14 @@ fn bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
     })
 }
 
-fn headers(value: &Value) -> Result<Headers, String> {
-    let invalid = || format!("`headers` must be a list of {{\"key\": .., \"value\": ..}}, got {value}");
+fn parse_headers(value: &Value) -> Result<Headers, String> {
+    let invalid_error = || format!("`headers` must be a list of {{\"key\": .., \"value\": ..}}, got {value}");
     let header = |header: &Value| {
-        let fields = header.as_object().filter(|fields| fields.len() == 2).ok_or_else(invalid)?;
-        let key = fields.get("key").and_then(Value::as_str).ok_or_else(invalid)?;
-        Ok((key.to_owned(), bytes("value", fields.get("value").ok_or_else(invalid)?)?))
+        let fields = header.as_object().filter(|fields| fields.len() == 2).ok_or_else(invalid_error)?;
+        let key = fields.get("key").and_then(Value::as_str).ok_or_else(invalid_error)?;
+        Ok((key.to_owned(), bytes("value", fields.get("value").ok_or_else(invalid_error)?)?))
     };
-    value.as_array().ok_or_else(invalid)?.iter().map(header).collect()
+    value.as_array().ok_or_else(invalid_error)?.iter().map(header).collect()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::{files, to_failure};
 use cli_common::output::{Failure, print_line};
-use schema_formats::RoleLabels;
+use schema_formats::ReaderWriterLabels;
 use schema_formats::registry::{State, Version, VersionSelector};
 
 /// Schemas longer than this are not diffed: all old lines are shown, then all new ones.
@@ -28,14 +28,19 @@ pub(super) fn run(
         print_line(format_args!("{mark} {text}"))?;
     }
     print_line("")?;
-    print_compatibility(state, new, old, RoleLabels { reader: "newer", writer: "older" })?;
-    print_compatibility(state, old, new, RoleLabels { reader: "older", writer: "newer" })
+    print_compatibility(state, new, old, ReaderWriterLabels { reader: "newer", writer: "older" })?;
+    print_compatibility(state, old, new, ReaderWriterLabels { reader: "older", writer: "newer" })
 }
 
-fn print_compatibility(state: &State, reader: &Version, writer: &Version, roles: RoleLabels) -> Result<(), Failure> {
+fn print_compatibility(
+    state: &State,
+    reader: &Version,
+    writer: &Version,
+    roles: ReaderWriterLabels,
+) -> Result<(), Failure> {
     let (new, old) = (state.schema(reader).map_err(to_failure)?, state.schema(writer).map_err(to_failure)?);
     let (reader, writer) = (reader.version, writer.version);
-    match new.incompatibilities(&old, roles) {
+    match new.find_incompatibilities(&old, roles) {
         None => print_line(format_args!("version {reader} and version {writer} have different schema types")),
         Some(found) if found.is_empty() => {
             print_line(format_args!("version {reader} can read data written with version {writer}"))

@@ -37,7 +37,7 @@ pub(crate) struct Decoder {
 
 impl DecodeArgs {
     /// Creates the decoder, or returns `None` if no decoding was requested.
-    pub(crate) async fn build(&self, client: &Client) -> Result<Option<Decoder>, Failure> {
+    pub(crate) async fn build_decoder(&self, client: &Client) -> Result<Option<Decoder>, Failure> {
         let read = |file: &Option<std::path::PathBuf>| file.as_deref().map(read_local_schema).transpose();
         let (key, value) = (read(&self.key_schema)?, read(&self.value_schema)?);
         if !self.decode && key.is_none() && value.is_none() {
@@ -124,7 +124,7 @@ pub(crate) struct Encoder {
 }
 
 impl EncodeArgs {
-    pub(crate) async fn build(&self, client: &Client, topic: &str) -> Result<Encoder, Failure> {
+    pub(crate) async fn build_encoder(&self, client: &Client, topic: &str) -> Result<Encoder, Failure> {
         let mut encoder = Encoder::default();
         for (requested, suffix) in [(&self.key_schema, "key"), (&self.value_schema, "value")] {
             let Some(requested) = requested else { continue };

@@ -1,7 +1,7 @@
 //! A certificate authority that signs for the nodes and users of one cluster.
 
 use cli_common::output::Failure;
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256,
@@ -92,7 +92,7 @@ fn cert_params(name: &str, days: u32, hosts: Vec<String>) -> Result<CertificateP
     let mut parameters = CertificateParams::new(hosts).map_err(failed)?;
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
-    let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now_millis().unsigned_abs());
+    let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms().unsigned_abs());
     // Other machines' clocks may be behind.
     parameters.not_before = (now - DAY).into();
     parameters.not_after = (now + days * DAY).into();

@@ -25,7 +25,7 @@ fn address(host: &str, port: u16) -> String {
 
 /// Returns the configuration of node `id` (1-based).
 pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &str) -> String {
-    let local = &hosts[id - 1];
+    let node_host = &hosts[id - 1];
     let stores = stores(dir, &format!("node-{id}"));
     let quorum = match hosts.len() {
         1 => format!(
@@ -49,7 +49,7 @@ pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &s
          name.\nssl.client.auth=required\nssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/\n{stores}\n# Users can \
          do only what their ACLs allow. Super users can do \
          everything.\nauthorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:{admin}{nodes}\n",
-        address(local, PORT)
+        address(node_host, PORT)
     )
 }
 
@@ -60,9 +60,9 @@ pub(super) fn user_properties(dir: &Path, name: &str, bootstrap: &str) -> String
 
 fn stores(dir: &Path, name: &str) -> String {
     let path = |file: &str| dir.join(file).display().to_string().replace('\\', "\\\\");
-    let (local, trusted) = (path(&format!("{name}.pem")), path(authority::CA_CERT_FILE));
+    let (own_pem, trusted) = (path(&format!("{name}.pem")), path(authority::CA_CERT_FILE));
     format!(
-        "ssl.keystore.type=PEM\nssl.keystore.location={local}\nssl.truststore.type=PEM\nssl.truststore.location={trusted}\n"
+        "ssl.keystore.type=PEM\nssl.keystore.location={own_pem}\nssl.truststore.type=PEM\nssl.truststore.location={trusted}\n"
     )
 }
 

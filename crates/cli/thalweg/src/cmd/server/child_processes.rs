@@ -179,7 +179,7 @@ impl Process {
         let mut listeners = Vec::new();
         for (port, name, title) in self.ports {
             let Some(address) = value(config, name) else { continue };
-            let listener = bind(address, if *port == Port::Postgres { &postgres } else { &http })?;
+            let listener = bind_with_retry(address, if *port == Port::Postgres { &postgres } else { &http })?;
             let address = if *port == Port::Postgres { listener.address().to_string() } else { listener.to_string() };
             tracing::info!(address, "{title}");
             listeners.push((*port, listener));
@@ -189,7 +189,7 @@ impl Process {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the main thread has no runtime while the node starts")]
-fn bind(address: &str, options: &ListenerOptions) -> Result<Listener, ListenError> {
+fn bind_with_retry(address: &str, options: &ListenerOptions) -> Result<Listener, ListenError> {
     for _ in 1..BIND_ATTEMPTS {
         match Listener::open(address, options) {
             Err(ListenError::Bind(_, error)) if error.kind() == ErrorKind::AddrInUse => {

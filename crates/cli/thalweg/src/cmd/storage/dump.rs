@@ -4,7 +4,7 @@ use super::files::{FileKind, RecordContent, base_offset, file_kind, infer_conten
 use super::schema::Schemas;
 use super::{path_error, scan};
 use cli_common::options::Format;
-use cli_common::output::{Failure, bytes_as_json, print_line, sanitize};
+use cli_common::output::{Failure, bytes_to_json, print_line, sanitize};
 use cli_common::time::format_millis;
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::wire::DecodeError;
@@ -55,11 +55,11 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 /// Formats each line of a text file as terminal-safe text or as a JSON object.
 fn text_lines(bytes: &[u8], format: Format) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
-    let formatted = |(at, line): (usize, &str)| match format {
+    let format_line = |(at, line): (usize, &str)| match format {
         Format::Text => sanitize(line).into_owned(),
         Format::Json => parse_line_fields(at, line).unwrap_or_else(|| json!({ "line": line })).to_string(),
     };
-    text.lines().enumerate().map(formatted).collect()
+    text.lines().enumerate().map(format_line).collect()
 }
 
 /// Parses line `at` of a checkpoint, `meta.properties`, `partition.metadata` or a JSON file. Returns `None` for a
@@ -186,7 +186,7 @@ impl Records<'_> {
     fn format_record(&self, record: &RecordView<'_>, is_control: bool) -> String {
         let decoded = self.decode_internal(record, is_control);
         if self.format == Format::Json {
-            return json!({ "record": as_json(record, decoded) }).to_string();
+            return json!({ "record": record_to_json(record, decoded) }).to_string();
         }
         let content = match decoded {
             Ok(Some((Value::Null, value))) => sanitize(&value.to_string()).into_owned(),
@@ -226,13 +226,13 @@ impl Records<'_> {
 }
 
 /// Converts a record to JSON. An internal record that cannot be decoded is shown as bytes, with the error.
-fn as_json(record: &RecordView<'_>, decoded: Result<Option<(Value, Value)>, DecodeError>) -> Value {
+fn record_to_json(record: &RecordView<'_>, decoded: Result<Option<(Value, Value)>, DecodeError>) -> Value {
     let (decoded, reason) = match decoded {
         Ok(decoded) => (decoded, None),
         Err(reason) => (None, Some(reason)),
     };
-    let (key, value) = decoded.unwrap_or_else(|| (bytes_as_json(record.key), bytes_as_json(record.value)));
-    let headers = record.headers().map(|(key, value)| json!({"key": key, "value": bytes_as_json(value)}));
+    let (key, value) = decoded.unwrap_or_else(|| (bytes_to_json(record.key), bytes_to_json(record.value)));
+    let headers = record.headers().map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)}));
     let mut formatted = json!({
         "offset": record.offset.0, "timestamp": record.timestamp.0, "key": key, "value": value,
         "headers": headers.collect::<Vec<_>>(),

@@ -6,7 +6,7 @@ use super::load_config;
 use clap::Args;
 use cli_common::options::{Format, feature};
 use cli_common::output::{Failure, json, print_line};
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use config::NodeConfig;
 use metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SUPPORTED_FEATURES};
 use partition_log::{MetaProperties, RealDisk};
@@ -127,10 +127,10 @@ struct LogDirFormatSpec<'a> {
 impl LogDirFormatSpec<'_> {
     fn write(&self, dirs: &[PathBuf], rng: &mut SeededRng) -> Result<(), Failure> {
         let node_id = self.config.node_id;
-        let local = self.voters.and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
+        let local_voter = self.voters.and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
         for dir in dirs {
             let is_metadata_dir = *dir == self.config.metadata_log_dir;
-            let directory_id = match local {
+            let directory_id = match local_voter {
                 Some(voter) if is_metadata_dir => voter.directory_id,
                 _ => Uuid::random(rng),
             };
@@ -272,8 +272,8 @@ fn parse_voter(text: &str, listener: &str) -> Result<Voter, Failure> {
 /// Returns the default feature levels of a release.
 fn default_feature_levels(release: MetadataVersion, config: &NodeConfig) -> BTreeMap<String, i16> {
     let kraft = i16::from(config.quorum_voters.is_empty());
-    let local = [(METADATA_VERSION, release.level()), (KRAFT_VERSION, kraft)];
-    local.into_iter().chain(release.initial_features()).map(|(name, level)| (name.to_owned(), level)).collect()
+    let fixed_levels = [(METADATA_VERSION, release.level()), (KRAFT_VERSION, kraft)];
+    fixed_levels.into_iter().chain(release.initial_features()).map(|(name, level)| (name.to_owned(), level)).collect()
 }
 
 /// Returns the initial level of every feature.
@@ -335,7 +335,7 @@ fn write_bootstrap(
         .chain(others)
         .chain(users.iter().map(NewUser::record))
         .collect();
-    let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, Timestamp(now_millis()), &records, voters);
+    let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, Timestamp(now_ms()), &records, voters);
     written.map_err(Failure::msg)
 }
 

@@ -15,7 +15,7 @@ struct Dir {
     /// Partition sizes in bytes, by directory name.
     partitions: BTreeMap<String, u64>,
     /// Number of partition directories marked for deletion, a move or inspection.
-    marked_partitions: usize,
+    marked_dir_count: usize,
     clean_shutdown: bool,
 }
 
@@ -58,7 +58,7 @@ fn inspect_log_dir(path: &Path) -> Result<Dir, Failure> {
         path: path.to_owned(),
         meta_properties,
         partitions: BTreeMap::new(),
-        marked_partitions: 0,
+        marked_dir_count: 0,
         clean_shutdown: path.join(".kafka_cleanshutdown").exists(),
     };
     for entry in std::fs::read_dir(path).map_err(path_error(path))? {
@@ -71,7 +71,7 @@ fn inspect_log_dir(path: &Path) -> Result<Dir, Failure> {
             Some(PartitionDir::Live(_)) => {
                 dir.partitions.insert(name, dir_size_bytes(&entry.path())?);
             }
-            Some(_) => dir.marked_partitions += 1,
+            Some(_) => dir.marked_dir_count += 1,
             None => {}
         }
     }
@@ -121,7 +121,7 @@ fn print_json(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
                 })
             });
             json!({
-                "path": dir.path, "meta": meta, "clean_shutdown": dir.clean_shutdown, "marked_partition_dirs": dir.marked_partitions,
+                "path": dir.path, "meta": meta, "clean_shutdown": dir.clean_shutdown, "marked_partition_dirs": dir.marked_dir_count,
                 "partitions": dir.partitions.iter().map(|(name, bytes)| json!({"name": name, "bytes": bytes})).collect::<Vec<_>>(),
             })
         })
@@ -141,8 +141,8 @@ fn print_text(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
         let total: u64 = dir.partitions.values().sum();
         print_line(format_args!("  {} partitions, {}", format_thousands(dir.partitions.len() as u64), size(total)))?;
         print_line(if dir.clean_shutdown { "  stopped cleanly" } else { "  in use, or not stopped cleanly" })?;
-        if dir.marked_partitions > 0 {
-            print_line(format_args!("  {} directories awaiting deletion, move or inspection", dir.marked_partitions))?;
+        if dir.marked_dir_count > 0 {
+            print_line(format_args!("  {} directories awaiting deletion, move or inspection", dir.marked_dir_count))?;
         }
         let rows: Vec<Vec<String>> =
             dir.partitions.iter().map(|(name, bytes)| vec![format!("  {name}"), size(*bytes)]).collect();

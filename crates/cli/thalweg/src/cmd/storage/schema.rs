@@ -5,7 +5,7 @@
 //! parsing them cannot fail at run time; a test parses all of them.
 
 use super::files::RecordContent;
-use cli_common::output::hex_as_json;
+use cli_common::output::hex_to_json;
 use protocol::wire::{DecodeError, Reader, UnknownTags};
 use record::control::ControlType;
 use serde_json::{Map, Value, json};
@@ -172,14 +172,14 @@ impl Decoder<'_> {
         let name = match field.name.as_str() {
             "subscription" | "metadata" => "ConsumerProtocolSubscription",
             "assignment" => "ConsumerProtocolAssignment",
-            _ => return hex_as_json(bytes),
+            _ => return hex_to_json(bytes),
         };
         let mut reader = Reader::new(bytes);
         let value = reader.i16().and_then(|version| self.schemas.decoder_by_name(name, version).decode(&mut reader));
         match value {
             // Leftover bytes indicate a protocol other than the consumer protocol.
             Ok(value) if reader.remaining() == 0 => value,
-            _ => hex_as_json(bytes),
+            _ => hex_to_json(bytes),
         }
     }
 }

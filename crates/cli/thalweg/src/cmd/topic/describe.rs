@@ -4,7 +4,7 @@ use super::{remote, resolve_topics};
 use clap::Args;
 use cli_common::options::Format;
 use cli_common::output::{self, Failure, format_thousands, size};
-use cli_common::time::now_millis;
+use cli_common::time::now_ms;
 use client::{Admin, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
 use schema_formats::registry::{State, Version, VersionSelector};
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ fn parse_price(text: &str) -> Result<f64, String> {
 
 impl StoragePrices {
     /// Returns the monthly cost of the bytes in tiered storage and of those on broker disks.
-    fn compute(self, stored: u64, on_disks: u64) -> [Option<f64>; 2] {
+    fn monthly_cost(self, stored: u64, on_disks: u64) -> [Option<f64>; 2] {
         let cost = |price: Option<f64>, bytes: u64| price.map(|price| price * bytes as f64 / 1e9);
         [cost(self.store_price, stored), cost(self.disk_price, on_disks)]
     }
@@ -53,7 +53,7 @@ struct TopicStatistics<'t> {
     start_offsets: BTreeMap<TopicPartition<'t>, i64>,
     end_offsets: BTreeMap<TopicPartition<'t>, i64>,
     /// The first offset of the last minute, or -1 if there is none.
-    recent: BTreeMap<TopicPartition<'t>, i64>,
+    last_minute_start_offsets: BTreeMap<TopicPartition<'t>, i64>,
     /// Size of each replica in bytes, by partition and broker.
     replica_sizes: BTreeMap<(TopicPartition<'t>, i32), i64>,
     /// Replicas of compacted topics that cannot be compacted because they are corrupt, by partition and broker.
@@ -69,7 +69,7 @@ struct PartitionStatistics {
     end: Option<i64>,
     bytes: Option<i64>,
     /// Number of records in the last minute.
-    recent: Option<i64>,
+    last_minute_records: Option<i64>,
 }
 
 impl PartitionStatistics {
@@ -78,12 +78,12 @@ impl PartitionStatistics {
     }
 
     fn records_per_second(&self) -> Option<f64> {
-        Some(self.recent? as f64 * 1_000.0 / RATE_WINDOW_MS as f64)
+        Some(self.last_minute_records? as f64 * 1_000.0 / RATE_WINDOW_MS as f64)
     }
 }
 
 impl<'t> TopicStatistics<'t> {
-    async fn compute(admin: &Admin, topics: &'t [TopicMetadata]) -> Result<TopicStatistics<'t>, Failure> {
+    async fn collect(admin: &Admin, topics: &'t [TopicMetadata]) -> Result<TopicStatistics<'t>, Failure> {
         let topic_partitions = topics.iter().flat_map(|topic| {
             // Offsets are available only for partitions that have a leader.
             let led = topic.partitions.iter().filter(|partition| partition.leader >= 0);
@@ -94,7 +94,9 @@ impl<'t> TopicStatistics<'t> {
         let mut stats = TopicStatistics {
             start_offsets: client.list_offsets(&topic_partitions, EARLIEST, isolation).await?,
             end_offsets: client.list_offsets(&topic_partitions, LATEST, isolation).await?,
-            recent: client.list_offsets(&topic_partitions, now_millis() - RATE_WINDOW_MS, isolation).await?,
+            last_minute_start_offsets: client
+                .list_offsets(&topic_partitions, now_ms() - RATE_WINDOW_MS, isolation)
+                .await?,
             ..TopicStatistics::default()
         };
         let partitions = topics.iter().flat_map(|topic| &topic.partitions);
@@ -104,10 +106,10 @@ impl<'t> TopicStatistics<'t> {
             let dirs = admin.describe_topic_log_dirs(node, topics).await?;
             for replica in dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.is_future) {
                 let Some(topic) = topics.iter().find(|topic| topic.name == replica.topic) else { continue };
-                let location = (topic.name.as_str(), replica.partition);
-                stats.replica_sizes.insert((location, node), replica.size_bytes);
+                let tp = (topic.name.as_str(), replica.partition);
+                stats.replica_sizes.insert((tp, node), replica.size_bytes);
                 if replica.is_uncleanable {
-                    stats.uncleanable_replicas.insert((location, node));
+                    stats.uncleanable_replicas.insert((tp, node));
                 }
             }
         }
@@ -115,14 +117,14 @@ impl<'t> TopicStatistics<'t> {
     }
 
     fn partition_stats(&self, topic: &'t str, partition: &PartitionMetadata) -> PartitionStatistics {
-        let location = (topic, partition.partition);
-        let end = self.end_offsets.get(&location).copied();
-        let recent = self.recent.get(&location).zip(end);
+        let tp = (topic, partition.partition);
+        let end = self.end_offsets.get(&tp).copied();
+        let recent = self.last_minute_start_offsets.get(&tp).zip(end);
         PartitionStatistics {
-            start: self.start_offsets.get(&location).copied(),
+            start: self.start_offsets.get(&tp).copied(),
             end,
-            bytes: self.replica_sizes.get(&(location, partition.leader)).copied(),
-            recent: recent.map(|(first, end)| if *first < 0 { 0 } else { (end - first).max(0) }),
+            bytes: self.replica_sizes.get(&(tp, partition.leader)).copied(),
+            last_minute_records: recent.map(|(first, end)| if *first < 0 { 0 } else { (end - first).max(0) }),
         }
     }
 
@@ -135,9 +137,8 @@ impl<'t> TopicStatistics<'t> {
 
     /// Returns the brokers on which a partition cannot be compacted.
     fn uncleanable_brokers(&self, topic: &'t str, partition: i32) -> Vec<i32> {
-        let selection =
-            self.uncleanable_replicas.range(((topic, partition), i32::MIN)..=((topic, partition), i32::MAX));
-        selection.map(|(_, node)| *node).collect()
+        let replicas = self.uncleanable_replicas.range(((topic, partition), i32::MIN)..=((topic, partition), i32::MAX));
+        replicas.map(|(_, node)| *node).collect()
     }
 }
 
@@ -146,7 +147,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
     if topics.is_empty() {
         output::print_empty_notice(format, super::NO_TOPICS_HINT);
     }
-    let mut stats = TopicStatistics::compute(admin, &topics).await?;
+    let mut stats = TopicStatistics::collect(admin, &topics).await?;
     let schemas = schema_registry::load(admin.client()).await.unwrap_or_else(|error| {
         // A user who may not read the schemas can still describe the topic.
         tracing::debug!(%error, "failed to load schemas; omitting them");
@@ -160,7 +161,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
             stats.remote.extend(partitions.map(|at| ((topic.name.as_str(), at), sizes.get(&at).copied().unwrap_or(0))));
         }
         let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
-        let [in_store, for_disks] = prices.compute(stored, on_disks);
+        let [in_store, for_disks] = prices.monthly_cost(stored, on_disks);
         let set: Vec<(String, String)> = configs
             .into_iter()
             .filter(|entry| entry.source.0 == 1)
@@ -168,7 +169,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
             .collect();
         match format {
             Format::Json => {
-                let mut json = as_json(topic, &set, &stats);
+                let mut json = topic_to_json(topic, &set, &stats);
                 json["local_bytes"] = json!(on_disks);
                 json["monthly_cost"] = json!({"tiered_storage": in_store, "disks": for_disks});
                 let schemas = latest_schemas(&schemas, &topic.name)
@@ -213,7 +214,7 @@ fn schema_version_json(version: &Version) -> Value {
     json!({"subject": version.subject, "version": version.version, "id": version.id, "type": version.kind.name()})
 }
 
-fn as_json<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], stats: &TopicStatistics<'t>) -> Value {
+fn topic_to_json<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], stats: &TopicStatistics<'t>) -> Value {
     let partition = |partition: &PartitionMetadata| {
         let numbers = stats.partition_stats(&topic.name, partition);
         json!({
@@ -243,8 +244,10 @@ fn print<'t>(
     let replicas = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
     let count = topic.partitions.len();
     output::print_line(format_args!(
-        "topic {}, id {}, {count} partitions, {replicas} replicas each",
-        topic.name, topic.id
+        "topic {}, id {}, {}, replication factor {replicas}",
+        topic.name,
+        topic.id,
+        output::plural(count, "partition")
     ))?;
     output::print_line(total(&numbers))?;
     let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
@@ -284,7 +287,7 @@ fn print<'t>(
 /// Formats the topic's summary line. The Kafka protocol exposes no byte rate, so it is estimated from the record rate
 /// and the mean record size.
 fn total(numbers: &[PartitionStatistics]) -> String {
-    let sum = |selection: fn(&PartitionStatistics) -> Option<i64>| numbers.iter().filter_map(selection).sum::<i64>();
+    let sum = |field: fn(&PartitionStatistics) -> Option<i64>| numbers.iter().filter_map(field).sum::<i64>();
     let (records, bytes) = (sum(PartitionStatistics::records), sum(|numbers| numbers.bytes));
     let per_second =
         numbers.iter().filter_map(PartitionStatistics::records_per_second).fold(0.0, |sum, rate| sum + rate);
@@ -323,13 +326,18 @@ mod tests {
     #[test]
     fn cost_is_proportional_to_bytes() {
         let prices = StoragePrices { store_price: parse_price("0.02").ok(), disk_price: None };
-        assert_eq!(prices.compute(50_000_000_000, 7), [Some(1.0), None]);
+        assert_eq!(prices.monthly_cost(50_000_000_000, 7), [Some(1.0), None]);
         assert!(parse_price("cheap").is_err() && parse_price("-1").is_err() && parse_price("nan").is_err());
     }
 
     #[test]
     fn total_sums_only_available_partitions() {
-        let known = PartitionStatistics { start: Some(100), end: Some(1_300), bytes: Some(120_000), recent: Some(600) };
+        let known = PartitionStatistics {
+            start: Some(100),
+            end: Some(1_300),
+            bytes: Some(120_000),
+            last_minute_records: Some(600),
+        };
         let totals = total(&[known, PartitionStatistics::default(), known]);
         assert_eq!(totals, "2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute");
         assert_eq!(total(&[]), "0 offsets, 0 B; 0.0 records/s, about 0 B/s in the last minute");

@@ -7,9 +7,9 @@
 use super::remote::{self, TopicRemoteSegments};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure, size};
-use cli_common::time::{format_millis, now_millis};
+use cli_common::time::{format_millis, now_ms};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
-use config::RestoreOrigin;
+use config::RestoreSource;
 use remote_log::{SegmentState, TopicDefinition};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ async fn deleted(admin: &Admin) -> Result<Vec<Deleted>, Failure> {
     let retention_ms = deleted_retention_ms(admin).await?;
     let topics =
         remote::remote_segments_by_topic(admin.client()).await?.into_iter().filter(|(id, _)| !existing.contains(id));
-    let now = now_millis();
+    let now = now_ms();
     let mut found: Vec<Deleted> = topics
         .map(|(id, remote_segments)| {
             let deleted_at_ms = remote_segments
@@ -120,7 +120,7 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: For
     }
     wait(admin, name).await?;
     let resource = ConfigResource::Topic(name.to_owned());
-    admin.alter_configs(&resource, &BTreeMap::from([(RestoreOrigin::CONFIG.to_owned(), None)])).await?;
+    admin.alter_configs(&resource, &BTreeMap::from([(RestoreSource::CONFIG.to_owned(), None)])).await?;
     let back = admin.describe_topic(name).await?;
     let (partitions, bytes) =
         (back.partitions.len(), remote::remote_partition_sizes(admin.client(), &back).await?.values().sum());
@@ -128,9 +128,11 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: For
         Format::Json => {
             output::json(&json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}))
         }
-        Format::Text => {
-            output::print_line(format_args!("restored topic {name} with {partitions} partitions, {}", size(bytes)))
-        }
+        Format::Text => output::print_line(format_args!(
+            "restored topic {name} with {}, {}",
+            output::plural(partitions, "partition"),
+            size(bytes)
+        )),
     }
 }
 
@@ -142,7 +144,7 @@ async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failu
         configs => configs?,
     };
     let origin =
-        configs.into_iter().find(|config| config.name == RestoreOrigin::CONFIG).and_then(|config| config.value);
+        configs.into_iter().find(|config| config.name == RestoreSource::CONFIG).and_then(|config| config.value);
     if origin.is_none_or(|origin| origin.is_empty()) {
         return Err(Failure::msg(format!(
             "topic {name} already exists: a deleted topic can only be restored under its original name, which must be unused"
@@ -159,14 +161,14 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
             "no restorable deleted topic named {name}; run `thalweg topic list --deleted` to see restorable topics"
         ))
     })?;
-    let origin = RestoreOrigin { topic_id: topic.id, leader_epoch: topic.next_epoch() };
+    let origin = RestoreSource { topic_id: topic.id, leader_epoch: topic.next_epoch() };
     let brokers = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
     let TopicDefinition { replicas, mut configs, .. } = topic.remote_segments.definition.clone().unwrap_or_else(|| {
         tracing::warn!("the configs of {name} are unknown because Apache Kafka uploaded its records; set them again");
         TopicDefinition { partitions: 0, replicas: -1, configs: BTreeMap::new() }
     });
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
-    configs.insert(RestoreOrigin::CONFIG.to_owned(), origin.to_string());
+    configs.insert(RestoreSource::CONFIG.to_owned(), origin.to_string());
     let new = NewTopic {
         name: name.to_owned(),
         partitions: Some(topic.partitions()),

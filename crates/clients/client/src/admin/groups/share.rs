@@ -30,13 +30,15 @@ impl Admin {
     /// Fails if the coordinator rejects the request.
     pub async fn share_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
         let context = format!("cannot fetch the offsets of group {group}");
-        let requested = DescribeShareGroupOffsetsRequestGroup {
+        let request_group = DescribeShareGroupOffsetsRequestGroup {
             group_id: Cow::Borrowed(group),
             topics: None,
             ..DescribeShareGroupOffsetsRequestGroup::default()
         };
-        let request =
-            DescribeShareGroupOffsetsRequest { groups: vec![requested], ..DescribeShareGroupOffsetsRequest::default() };
+        let request = DescribeShareGroupOffsetsRequest {
+            groups: vec![request_group],
+            ..DescribeShareGroupOffsetsRequest::default()
+        };
         let attempt = async || {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;

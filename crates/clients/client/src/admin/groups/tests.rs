@@ -39,22 +39,22 @@ async fn time_lag_uses_timestamp_of_next_record() {
         ]
         .into();
         let lags = Admin::new(client).group_lag(&committed).await.expect("the lag should be returned");
-        let entry = |tp: (&str, i32)| lags[&(tp.0.to_owned(), tp.1)];
-        let third = entry((TOPIC, 0));
+        let lag_of = |tp: (&str, i32)| lags[&(tp.0.to_owned(), tp.1)];
+        let third = lag_of((TOPIC, 0));
         assert_eq!(third.next, NextRecord::Available { offset: 3, timestamp_ms: 3000 });
         assert_eq!((third.records(), third.log_start, third.log_end), (Some(3), 0, 6));
-        assert_eq!(entry((TOPIC, 1)).next, NextRecord::Deleted { log_start_offset: 2 });
-        assert_eq!((entry((TOPIC, 2)).next, entry((TOPIC, 2)).records()), (NextRecord::CaughtUp, Some(0)));
-        assert_eq!((entry((TOPIC, 3)).next, entry((TOPIC, 3)).records()), (NextRecord::CaughtUp, None));
+        assert_eq!(lag_of((TOPIC, 1)).next, NextRecord::Deleted { log_start_offset: 2 });
+        assert_eq!((lag_of((TOPIC, 2)).next, lag_of((TOPIC, 2)).records()), (NextRecord::CaughtUp, Some(0)));
+        assert_eq!((lag_of((TOPIC, 3)).next, lag_of((TOPIC, 3)).records()), (NextRecord::CaughtUp, None));
         assert_eq!(
-            entry((TOPIC, 4)).records(),
+            lag_of((TOPIC, 4)).records(),
             Some(0),
             "a commit beyond the log end offset, as after a topic is re-created"
         );
-        let offline = entry((TOPIC, 5));
+        let offline = lag_of((TOPIC, 5));
         assert_eq!((offline.next, offline.records(), offline.committed), (NextRecord::Unreachable, None, Some(2)));
         let deleted = GroupLag { committed: Some(1), log_start: -1, log_end: -1, next: NextRecord::CaughtUp };
-        assert_eq!((entry((TOPIC, 7)), deleted.records()), (deleted, None), "a partition that does not exist");
+        assert_eq!((lag_of((TOPIC, 7)), deleted.records()), (deleted, None), "a partition that does not exist");
     })
     .await;
 }
@@ -91,11 +91,11 @@ fn offset_fetch_response_is_parsed_in_every_version() {
     };
     for response in [old, new(0, 0)] {
         let read = committed("x", response).expect("the offsets should be extracted");
-        let rows: Vec<_> = read.iter().map(|(tp, entry)| (tp.1, entry.offset, entry.metadata.as_str())).collect();
+        let rows: Vec<_> = read.iter().map(|(tp, offset)| (tp.1, offset.offset, offset.metadata.as_str())).collect();
         assert_eq!(rows, [(0, 7, "m")]);
     }
     assert!(committed("x", new(ErrorCode::GroupIdNotFound.code(), 0)).expect("nothing").is_empty());
-    let rejected = committed("x", new(0, ErrorCode::TopicAuthorizationFailed.code()))
+    let result = committed("x", new(0, ErrorCode::TopicAuthorizationFailed.code()))
         .expect_err("the partition error should be returned");
-    assert_eq!(rejected.code(), Some(ErrorCode::TopicAuthorizationFailed));
+    assert_eq!(result.code(), Some(ErrorCode::TopicAuthorizationFailed));
 }

@@ -13,7 +13,7 @@ use types::Timestamp;
 /// Merges a session's aggregate into the result so far.
 pub(crate) type SessionMerger<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Option<A> + Send + Sync>;
 
-pub(crate) fn merge<K, A: Datum, R: Value<NonNull = A>>(
+pub(crate) fn session_merger<K, A: Datum, R: Value<NonNull = A>>(
     start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     join: impl Fn(&K, A, A) -> R + Send + Sync + 'static,
 ) -> SessionMerger<K, A> {
@@ -24,7 +24,7 @@ pub(crate) fn merge<K, A: Datum, R: Value<NonNull = A>>(
 
 pub(crate) struct Sessions<K, V, A> {
     pub(crate) windows: SessionWindows,
-    pub(crate) merge: SessionMerger<K, A>,
+    pub(crate) merger: SessionMerger<K, A>,
     pub(crate) parts: WindowAggregateParts<K, V, A>,
     pub(crate) next: Arc<ChangeForwarder<Windowed<K>, A>>,
 }
@@ -60,7 +60,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for Sessions<K, V, A> {
                 self.parts.set(context, (&row, end, &start.to_be_bytes()), None, at);
                 self.emit_update(context, (key, &row), (start, end), (None, Some(&session)), at)?;
             }
-            value = (self.merge)(key, value, session);
+            value = (self.merger)(key, value, session);
         }
         let value = (self.parts.functions.add)(key, record.value, value.or_else(|| (self.parts.functions.start)()));
         let mut bytes = Vec::new();
@@ -97,7 +97,7 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
         (new, old): (Option<&A>, Option<&A>),
         logged_at: Timestamp,
     ) -> ProcessResult {
-        let old = old.filter(|_| self.parts.sends_old);
+        let old = old.filter(|_| self.parts.sends_old_values);
         let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
         let (timestamp, headers) = (key.end, Headers::NONE);
         let change = Change { key: &key, new, old, is_latest: true, timestamp, headers };

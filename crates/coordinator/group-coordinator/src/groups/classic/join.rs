@@ -117,7 +117,7 @@ fn join_group(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'
         let was_member = group.remove_member(join.member_id).is_some();
         join.reject(step, ErrorCode::GroupMaxSizeReached, "");
         if was_member {
-            step.history(format!("{} was rejected: the group is full", join.member_id));
+            step.record_event(format!("{} was rejected: the group is full", join.member_id));
         }
         return;
     }
@@ -186,7 +186,7 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, jo
         return join.reject(step, error.code, id);
     }
     let has_same = group.members.get(id).is_some_and(|member| member.has_protocols(&join.protocols));
-    let message = match group.state {
+    let cause = match group.state {
         State::PreparingRebalance => "is joining".to_owned(),
         State::CompletingRebalance if !has_same => "changed its supported protocols".to_owned(),
         State::Stable if group.is_leader(id) => "is the group leader and rejoined".to_owned(),
@@ -202,7 +202,7 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, jo
         }
         State::Empty => return join.reject(step, ErrorCode::UnknownMemberId, id),
     };
-    let reason = format!("{id} {message}; client reason: {}", join.reason);
+    let reason = format!("{id} {cause}; client reason: {}", join.reason);
     update_member(group, step, &join, id);
     prepare_rebalance_or_complete_join(group, step, reason);
 }
@@ -266,7 +266,7 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, j
         State::Stable if group.select_protocol() == group.protocol && group.fits_in_record(&step.id) => {
             let event = format!("static member {instance} rejoined as {new} without a rebalance; {old} is fenced");
             step.history.record_standalone_event(&step.id, step.now, event, group.generation, group.members.len());
-            respond_to_replaced(group, step, &join, new, &was_leader);
+            respond_to_replaced_member(group, step, &join, new, &was_leader);
         }
         State::Stable => {
             let reason = format!(
@@ -285,7 +285,7 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, j
 }
 
 /// Responds to a replaced static member without a rebalance. Only the new member ID is persisted.
-fn respond_to_replaced(
+fn respond_to_replaced_member(
     group: &mut ClassicGroup,
     step: &mut StepContext<'_>,
     join: &Join<'_>,

@@ -12,7 +12,7 @@ const MIN_JOIN_RECHECK_MS: i32 = 1_000;
 /// Starts a rebalance, or tries to complete the join phase if one is in progress.
 pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>, reason: String) {
     if group.state == State::PreparingRebalance {
-        step.history(reason);
+        step.record_event(reason);
         try_complete_join(group, step);
     } else {
         prepare_rebalance(group, step, reason);
@@ -21,7 +21,7 @@ pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step:
 
 /// Starts a rebalance.
 pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut StepContext<'_>, reason: String) {
-    step.history(reason);
+    step.record_event(reason);
     if group.state == State::CompletingRebalance {
         // Members waiting for this generation's assignment will not get one and must rejoin.
         let ids: Vec<String> = group.members.keys().cloned().collect();
@@ -98,7 +98,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>
         .collect();
     for id in late {
         group.remove_member(&id);
-        step.history(format!("{id} was removed: it did not rejoin in time"));
+        step.record_event(format!("{id} was removed: it did not rejoin in time"));
     }
     if !group.members.is_empty() && !elect_leader(group, step) {
         // Only static members that have not rejoined remain. Wait for them until their sessions expire.
@@ -116,7 +116,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>
         let record = group.record(&step.id);
         step.effects.append_applied(record);
         step.history.assigned(&step.id, Owners::new());
-        step.history.ended(&step.id, step.now, group.generation, 0);
+        step.history.finish_rebalance(&step.id, step.now, group.generation, 0);
         return;
     }
     group.transition(State::CompletingRebalance, step.now);
@@ -131,7 +131,7 @@ fn elect_leader(group: &mut ClassicGroup, step: &mut StepContext<'_>) -> bool {
     }
     let joined = group.members.iter().find(|(_, member)| member.awaiting_join.is_some()).map(|(id, _)| id.clone());
     let Some(joined) = joined else { return false };
-    step.history(format!("{joined} is the new leader: the previous leader did not rejoin"));
+    step.record_event(format!("{joined} is the new leader: the previous leader did not rejoin"));
     group.leader = Some(joined);
     true
 }
@@ -165,7 +165,7 @@ pub(super) fn rebalance_after_removal(group: &mut ClassicGroup, step: &mut StepC
     match group.state {
         State::Stable | State::CompletingRebalance => prepare_rebalance(group, step, reason),
         State::PreparingRebalance => {
-            step.history(reason);
+            step.record_event(reason);
             try_complete_join(group, step);
         }
         State::Empty => {}

@@ -92,7 +92,7 @@ fn apply_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>, reques
         }
     }
     step.history.assigned(&step.id, group.owners());
-    step.history.ended(&step.id, step.now, group.generation, ids.len());
+    step.history.finish_rebalance(&step.id, step.now, group.generation, ids.len());
 }
 
 /// Rejects an assignment that is too large to persist. As in Kafka, waiting members get an error and the group

@@ -220,7 +220,7 @@ fn fenced_instance_cannot_commit_offsets() {
     let new = world.join_response(new);
     assert_ne!(new.member_id, old.member_id);
     let commit = |world: &mut Harness, member: &str, generation: i32, offset: i64| {
-        world.commit_offset_as(9, member, Some("i"), generation, 0, offset)
+        world.commit_offset_with_instance(9, member, Some("i"), generation, 0, offset)
     };
     assert_eq!(commit(&mut world, &new.member_id, new.generation_id, 5), ErrorCode::None);
     assert_eq!(commit(&mut world, &old.member_id, old.generation_id, 3), ErrorCode::FencedInstanceId);
@@ -620,9 +620,9 @@ fn rebalance_history_records_partition_moves() {
     again(&mut world, &[&ids[0]], &[&[1, 2]]);
     let history = world.shard.machine().history();
     let moves = &history.rebalances("g").last().expect("a rebalance should be recorded").moves;
-    let events: Vec<(i32, Option<&str>, Option<&str>)> =
+    let summaries: Vec<(i32, Option<&str>, Option<&str>)> =
         moves.iter().map(|one| (one.partition, one.from.as_deref(), one.to.as_deref())).collect();
-    assert_eq!(events, [(0, Some(ids[0].as_str()), None), (2, Some(ids[1].as_str()), Some(ids[0].as_str()))]);
+    assert_eq!(summaries, [(0, Some(ids[0].as_str()), None), (2, Some(ids[1].as_str()), Some(ids[0].as_str()))]);
     let json = String::from_utf8(history.json("g")).expect("the JSON should be valid UTF-8");
     assert!(json.starts_with('[') && json.contains(r#""partition":2"#) && json.contains("left: "), "{json}");
 }

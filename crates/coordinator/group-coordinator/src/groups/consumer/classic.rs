@@ -265,10 +265,10 @@ fn try_sync(
             .map_err(|_| error_from_code(ErrorCode::UnknownServerError))
     })?;
     sessions.mark_synced(&mut step, member_id, session_timeout_ms(member));
-    let owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
+    let to_owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
     Ok(SyncGroupResponse {
-        protocol_type: owned_text(&request.protocol_type),
-        protocol_name: owned_text(&request.protocol_name),
+        protocol_type: to_owned_text(&request.protocol_type),
+        protocol_name: to_owned_text(&request.protocol_name),
         assignment: Cow::Owned(assignment),
         ..SyncGroupResponse::default()
     })

@@ -72,7 +72,7 @@ enum ConversionError {
 }
 
 fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
-    owned.iter().map(|(topic, entry)| (*topic, entry.keys().copied().collect())).collect()
+    owned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
 }
 
 /// Converts a classic member. Its last assignment is treated as a target that it has reached.
@@ -150,7 +150,8 @@ pub(super) fn is_downgrade(group: &ConsumerGroup, going: DepartingMembers<'_>, s
             (count > 0 && staying.all(|(_, member)| member.classic.is_some()), count)
         }
         DepartingMembers::Replaced(id) => {
-            let is_consumer = |entry: &str| group.members().get(entry).is_some_and(|member| member.classic.is_none());
+            let is_consumer =
+                |member_id: &str| group.members().get(member_id).is_some_and(|member| member.classic.is_none());
             let mut others = group.members().iter().filter(|(other, _)| *other != id);
             (is_consumer(id) && others.all(|(_, member)| member.classic.is_some()), group.members().len())
         }

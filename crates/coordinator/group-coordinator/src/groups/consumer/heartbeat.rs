@@ -27,12 +27,12 @@ pub(crate) fn heartbeat(
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let value =
+    let result =
         validate::check(request, cx.version, &groups.settings.consumer).and_then(|()| match request.member_epoch {
             LEAVE | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
             _ => handle_heartbeat(groups, cx, request, effects),
         });
-    effects.reply(cx.request_id, value.map(Reply::ConsumerHeartbeat));
+    effects.reply(cx.request_id, result.map(Reply::ConsumerHeartbeat));
 }
 
 /// The group that had this ID before the first consumer-protocol member joined.
@@ -111,7 +111,7 @@ fn create_group(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGro
     }
     creation.into_iter().for_each(|record| effects.append_applied(record));
     let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
-    step.rebalance_history(
+    step.record_rebalance_event(
         "upgraded the classic group to a consumer group: a member joined with the consumer protocol".to_owned(),
     );
     for (id, member) in group.members() {
@@ -175,11 +175,11 @@ pub(super) fn replace_static_member(
     let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
     let had = group.target_assignments.get(old).cloned().unwrap_or_default();
     let instance = member.instance_id.as_deref().unwrap_or_default();
-    step.rebalance_history(format!("static member {instance} rejoined as {new}; {old} is fenced"));
+    step.record_rebalance_event(format!("static member {instance} rejoined as {new}; {old} is fenced"));
     step.rebalance_history.rename_member(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records: [Record; 6] = [
-        records::current_tombstone(&group_id, old),
+        records::current_assignment_tombstone(&group_id, old),
         records::target_tombstone(&group_id, old),
         records::member_tombstone(&group_id, old),
         records::member(&group_id, new, &member),
@@ -286,13 +286,13 @@ pub(super) fn update_subscription(
 fn record_member_event(step: &mut StepContext<'_>, id: &str, known: Option<&Member>, updated: &Member) {
     let instance = updated.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
     match known {
-        None => step.rebalance_history(format!("{id}{instance} joined as a new member")),
+        None => step.record_rebalance_event(format!("{id}{instance} joined as a new member")),
         Some(known) if known.topics != updated.topics || known.regex() != updated.regex() => {
-            step.rebalance_history(format!("{id}{instance} changed its subscription"));
+            step.record_rebalance_event(format!("{id}{instance} changed its subscription"));
         }
         Some(known) if known.assignor != updated.assignor => {
             let name = updated.assignor.as_deref().unwrap_or_default();
-            step.rebalance_history(format!("{id}{instance} requested assignor {name}"));
+            step.record_rebalance_event(format!("{id}{instance} requested assignor {name}"));
         }
         Some(_) => {}
     }

@@ -67,7 +67,7 @@ fn leave_temporarily(group: &mut ConsumerGroup, step: &mut StepContext<'_>, id: 
         ..member
     };
     let instance = absent_member.instance_id.as_deref().unwrap_or_default();
-    step.rebalance_history(format!(
+    step.record_rebalance_event(format!(
         "static member {instance} ({id}) left temporarily; its partitions stay assigned to it"
     ));
     let record = records::current(&step.id, id, &absent_member);
@@ -89,7 +89,7 @@ pub(super) fn remove(
     if leaving.is_empty() {
         return;
     }
-    step.rebalance_history(reason);
+    step.record_rebalance_event(reason);
     if convert::is_downgrade(group, convert::DepartingMembers::Removed(leaving), &settings) {
         let reason = "downgraded to a classic group: only classic protocol members remain".to_owned();
         match downgrade(groups, id, now, leaving, Some(reason), effects) {
@@ -134,7 +134,7 @@ fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepCont
         regexes.extend(member.regex().map(str::to_owned));
         let group_id = GroupId::clone(&step.id);
         for record in [
-            records::current_tombstone(&group_id, id),
+            records::current_assignment_tombstone(&group_id, id),
             records::target_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
@@ -149,7 +149,7 @@ fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepCont
         }
     }
     let hash = step.metadata_hash(group);
-    step.bump_epoch(group, hash);
+    step.bump_consumer_epoch(group, hash);
     if group.is_empty() {
         // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
         let record = records::target_epoch(&step.id, group.epoch, 0);

@@ -8,6 +8,14 @@
 //! - To `UnreleasedPartitions`: the member has nothing to revoke, but other members still own part of its target. It
 //!   moves to the target epoch.
 //! - To `Stable`: the member has nothing to revoke and can acquire its entire target. It moves to the target epoch.
+//! - From `Unknown` (a state written by a newer version): the member is fenced, unless it reports no owned partitions.
+//!
+//! A heartbeat takes one step. A `Stable` member changes only when the target epoch or its subscription does.
+//!
+//! Invariants:
+//!
+//! - A partition is assigned only when no other member owns it or is still revoking it.
+//! - A member acquires no partitions while it has partitions to revoke.
 
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions};
 use crate::assignor::TopicPartitions;

@@ -77,7 +77,7 @@ pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
     Record::ConsumerCurrent(current_key(group, id), Some(member.current()))
 }
 
-pub(super) fn current_tombstone(group: &str, member: &str) -> Record {
+pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record {
     Record::ConsumerCurrent(current_key(group, member), None)
 }
 

@@ -156,13 +156,16 @@ pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, st
     }
     let hash = step.metadata_hash(group);
     if !others.is_empty() {
-        step.rebalance_history(format!("the topics matching these regular expressions changed: {}", others.join(", ")));
+        step.record_rebalance_event(format!(
+            "the topics matching these regular expressions changed: {}",
+            others.join(", ")
+        ));
     } else if hash != group.metadata_hash && !regexes.is_empty() {
-        step.rebalance_history("the subscribed topics changed".to_owned());
+        step.record_rebalance_event("the subscribed topics changed".to_owned());
     } else {
         return;
     }
-    step.bump_epoch(group, hash);
+    step.bump_consumer_epoch(group, hash);
     sessions.is_hash_current = true;
 }
 

@@ -11,7 +11,7 @@ const GROUP_RESOURCE: i8 = 32;
 
 /// A group's timeout and interval overrides, in ms.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct GroupConfigOverride {
+pub(crate) struct ConfigOverrides {
     session_timeout_ms: Option<i32>,
     heartbeat_interval_ms: Option<i32>,
     assignment_interval_ms: Option<i32>,
@@ -21,9 +21,9 @@ pub(crate) struct GroupConfigOverride {
 /// heartbeat reads them.
 #[derive(Debug, Default)]
 pub(crate) struct GroupConfigOverrides {
-    by_group: BTreeMap<Box<str>, GroupConfigOverride>,
+    by_group: BTreeMap<Box<str>, ConfigOverrides>,
     /// Broker-level overrides. Only the assignment interval is dynamic.
-    defaults: GroupConfigOverride,
+    defaults: ConfigOverrides,
 }
 
 impl GroupConfigOverrides {
@@ -35,7 +35,7 @@ impl GroupConfigOverrides {
         };
         // A per-broker config takes precedence over the cluster-wide default.
         let assignment_interval_ms = interval(&node_id.to_string()).or_else(|| interval(""));
-        let defaults = GroupConfigOverride { assignment_interval_ms, ..GroupConfigOverride::default() };
+        let defaults = ConfigOverrides { assignment_interval_ms, ..ConfigOverrides::default() };
         let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
             let mut overrides = defaults;
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
@@ -51,7 +51,7 @@ impl GroupConfigOverrides {
         Self { by_group: by_group.collect(), defaults }
     }
 
-    pub(crate) fn for_group(&self, group: &str) -> GroupConfigOverride {
+    pub(crate) fn for_group(&self, group: &str) -> ConfigOverrides {
         self.by_group.get(group).copied().unwrap_or(self.defaults)
     }
 }
@@ -60,7 +60,7 @@ impl GroupConfigOverrides {
 #[derive(Clone, Copy)]
 pub(crate) struct Config<'a> {
     pub(crate) settings: &'a Settings,
-    pub(crate) overrides: GroupConfigOverride,
+    pub(crate) overrides: ConfigOverrides,
     /// The metadata offset at which a topic was last created.
     pub(crate) last_new_topic_offset: i64,
 }
@@ -70,15 +70,15 @@ pub(crate) type StepContext<'a> = crate::groups::step::StepContext<'a, Config<'a
 
 impl StepContext<'_> {
     pub(super) fn session_timeout_ms(&self) -> i32 {
-        self.config.settings.consumer.session_timeout.effective(self.config.overrides.session_timeout_ms)
+        self.config.settings.consumer.session_timeout.effective_value(self.config.overrides.session_timeout_ms)
     }
 
     pub(super) fn heartbeat_interval_ms(&self) -> i32 {
-        self.config.settings.consumer.heartbeat_interval.effective(self.config.overrides.heartbeat_interval_ms)
+        self.config.settings.consumer.heartbeat_interval.effective_value(self.config.overrides.heartbeat_interval_ms)
     }
 
     pub(super) fn assignment_interval_ms(&self) -> i32 {
-        self.config.settings.consumer.assignment_interval.effective(self.config.overrides.assignment_interval_ms)
+        self.config.settings.consumer.assignment_interval.effective_value(self.config.overrides.assignment_interval_ms)
     }
 
     pub(super) fn metadata_hash(&mut self, group: &ConsumerGroup) -> i64 {
@@ -86,7 +86,7 @@ impl StepContext<'_> {
     }
 
     /// Bumps the group epoch.
-    pub(super) fn bump_epoch(&mut self, group: &mut ConsumerGroup, metadata_hash: i64) {
+    pub(super) fn bump_consumer_epoch(&mut self, group: &mut ConsumerGroup, metadata_hash: i64) {
         let epoch = group.epoch().saturating_add(1);
         let record = records::epoch(&self.id, epoch, metadata_hash);
         self.record(group, record);
@@ -98,10 +98,10 @@ impl StepContext<'_> {
         let hash = self.metadata_hash(group);
         let has_changed = hash != group.metadata_hash;
         if has_changed && !must {
-            self.rebalance_history("the subscribed topics changed".to_owned());
+            self.record_rebalance_event("the subscribed topics changed".to_owned());
         }
         if has_changed || must {
-            self.bump_epoch(group, hash);
+            self.bump_consumer_epoch(group, hash);
         }
         sessions.is_hash_current = true;
         if group.has_partition_metadata {
@@ -115,7 +115,7 @@ impl StepContext<'_> {
     pub(super) fn finish_rebalance_if_stable(&mut self, group: &ConsumerGroup) {
         if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
             self.rebalance_history.assigned(&self.id, group.owned(self.image));
-            self.rebalance_history.ended(&self.id, self.now, group.epoch(), group.members().len());
+            self.rebalance_history.finish_rebalance(&self.id, self.now, group.epoch(), group.members().len());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of the consumer protocol's state transitions, responses and log records.
 
-use super::tests_support::{add_topic, image};
+use super::test_support::{add_topic, image};
 use super::{ConsumerGroup, LEAVE, MemberState, STATIC_LEAVE_EPOCH, State};
 use crate::settings::{BoundedConfig, ConsumerSettings};
 use crate::testing::{Harness, TestHeartbeat, join_heartbeat, plain_heartbeat};
@@ -327,7 +327,7 @@ fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
         "a non-member should not commit while the group has members"
     );
     let offset =
-        |world: &Harness, entry| world.shard.machine().offsets().get("g", "t", entry).map(|known| known.offset);
+        |world: &Harness, partition| world.shard.machine().offsets().get("g", "t", partition).map(|known| known.offset);
     assert_eq!((offset(&world, of_a), offset(&world, of_b)), (Some(7), Some(5)));
     assert_eq!(world.fetch_offsets(Some("a"), epoch), ErrorCode::None);
     assert_eq!(world.fetch_offsets(Some("a"), epoch - 1), ErrorCode::StaleMemberEpoch);
@@ -342,10 +342,10 @@ fn partition_can_be_committed_until_it_is_revoked() {
     heartbeat_ok(&mut world, &join_heartbeat("b"));
     let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2)))
         .expect("the response should list the partitions to keep");
-    let assigned = (0..6).find(|partition| !retained.contains(partition)).expect("some partitions should be revoked");
-    assert_eq!(world.commit_offset("a", 2, assigned, 5), ErrorCode::None);
+    let revoked = (0..6).find(|partition| !retained.contains(partition)).expect("some partitions should be revoked");
+    assert_eq!(world.commit_offset("a", 2, revoked, 5), ErrorCode::None);
     heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
-    assert_eq!(world.commit_offset("a", 2, assigned, 6), ErrorCode::StaleMemberEpoch);
+    assert_eq!(world.commit_offset("a", 2, revoked, 6), ErrorCode::StaleMemberEpoch);
 }
 
 #[test]
@@ -588,9 +588,9 @@ fn invalid_heartbeats_are_rejected_without_side_effects() {
     }
     assert_eq!(error_of(&mut world, plain_heartbeat("a", LEAVE)), ErrorCode::GroupIdNotFound);
     assert!(world.log.is_empty() && world.shard.machine().group("g").is_none());
-    let assigned = heartbeat_ok(&mut world, &TestHeartbeat { version: 0, ..join_heartbeat("") });
+    let response = heartbeat_ok(&mut world, &TestHeartbeat { version: 0, ..join_heartbeat("") });
     assert_eq!(
-        assigned.member_id.map(|id| id.len()),
+        response.member_id.map(|id| id.len()),
         Some(22),
         "in version 0 the coordinator should generate the member ID"
     );
@@ -792,8 +792,8 @@ fn describe_shows_current_and_target_assignments() {
     heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", 2) });
     let described = world.describe_consumer("g");
     assert_eq!((&*described.group_state, described.group_epoch, described.assignment_epoch), ("Reconciling", 3, 3));
-    let count = |entry: &protocol::messages::consumer_group_describe_response::Assignment<'_>| {
-        entry.topic_partitions.iter().map(|topic| topic.partitions.len()).sum::<usize>()
+    let count = |assignment: &protocol::messages::consumer_group_describe_response::Assignment<'_>| {
+        assignment.topic_partitions.iter().map(|topic| topic.partitions.len()).sum::<usize>()
     };
     let a = &described.members[0];
     assert_eq!(

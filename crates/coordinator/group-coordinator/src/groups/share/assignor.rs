@@ -48,32 +48,32 @@ fn distribute(members: &[MemberSpec<'_>], topic_partitions: &[(Uuid, i32)], assi
     let all = readers * topic_partitions.len();
     let quota = |at: usize| (all * (at + 1)).div_ceil(members.len()) - (all * at).div_ceil(members.len());
     let mut left: Vec<usize> = (0..members.len()).map(quota).collect();
-    let mut held: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); topic_partitions.len()];
+    let mut owners: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); topic_partitions.len()];
     for (at, member) in members.iter().enumerate() {
-        for ((topic, partition), held) in topic_partitions.iter().zip(&mut held) {
+        for ((topic, partition), owners) in topic_partitions.iter().zip(&mut owners) {
             let had = member.previous_target.get(topic).is_some_and(|partitions| partitions.contains(partition));
-            if had && left[at] > 0 && held.len() < readers {
-                held.insert(at);
+            if had && left[at] > 0 && owners.len() < readers {
+                owners.insert(at);
                 left[at] -= 1;
             }
         }
     }
     let mut next = 0;
-    for held in &mut held {
+    for owners in &mut owners {
         // After a full pass without a match, no member can take the partition.
         let mut passed = 0;
-        while held.len() < readers && passed < members.len() {
+        while owners.len() < readers && passed < members.len() {
             let at = next % members.len();
             next += 1;
             passed += 1;
-            if left[at] > 0 && held.insert(at) {
+            if left[at] > 0 && owners.insert(at) {
                 left[at] -= 1;
                 passed = 0;
             }
         }
     }
-    for ((topic, partition), held) in topic_partitions.iter().zip(held) {
-        for at in held {
+    for ((topic, partition), owners) in topic_partitions.iter().zip(owners) {
+        for at in owners {
             assigned.entry(members[at].id.to_owned()).or_default().entry(*topic).or_default().insert(*partition);
         }
     }

@@ -29,11 +29,11 @@ pub(crate) fn heartbeat(
     request: &ShareGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let updated = check(request).and_then(|()| match request.member_epoch {
+    let result = check(request).and_then(|()| match request.member_epoch {
         LEAVE => leave::handle_leave_heartbeat(groups, cx, request, effects),
         _ => handle_heartbeat(groups, cx, request, effects),
     });
-    effects.reply(cx.request_id, updated.map(|updated| Reply::ShareHeartbeat(Box::new(updated))));
+    effects.reply(cx.request_id, result.map(|result| Reply::ShareHeartbeat(Box::new(result))));
 }
 
 /// Validates the request fields, independent of the group's state.
@@ -93,7 +93,7 @@ fn validate_membership(
     request: &ShareGroupHeartbeatRequest<'_>,
     size_max: usize,
 ) -> Result<(), ApiError> {
-    let (member_id, updated) = (&*request.member_id, request.member_epoch);
+    let (member_id, member_epoch) = (&*request.member_id, request.member_epoch);
     let known = group.members.get(member_id);
     if known.is_none() && group.members.len() >= size_max {
         let reason = format!("The share group has reached its maximum capacity of {size_max} members.");
@@ -101,22 +101,22 @@ fn validate_membership(
     }
     let known = match known {
         // A fenced member rejoins with epoch 0.
-        _ if updated == 0 => return Ok(()),
+        _ if member_epoch == 0 => return Ok(()),
         Some(known) => known,
         None => return Err(unknown_member(id, member_id)),
     };
     // A member that missed the response with its latest epoch sends the previous one.
-    if updated == known.epoch || updated == known.previous_epoch {
+    if member_epoch == known.epoch || member_epoch == known.previous_epoch {
         return Ok(());
     }
-    let reason = if updated > known.epoch {
+    let reason = if member_epoch > known.epoch {
         format!(
-            "The share group member has a greater member epoch ({updated}) than the one known by the group coordinator ({}). The member must abandon all its partitions and rejoin.",
+            "The share group member has a greater member epoch ({member_epoch}) than the one known by the group coordinator ({}). The member must abandon all its partitions and rejoin.",
             known.epoch
         )
     } else {
         format!(
-            "The share group member has a smaller member epoch ({updated}) than the one known by the group coordinator ({}), and it does not match the previous member epoch ({}). The member must abandon all its partitions and rejoin.",
+            "The share group member has a smaller member epoch ({member_epoch}) than the one known by the group coordinator ({}), and it does not match the previous member epoch ({}). The member must abandon all its partitions and rejoin.",
             known.epoch, known.previous_epoch
         )
     };
@@ -132,14 +132,14 @@ fn apply_heartbeat(
     request: &ShareGroupHeartbeatRequest<'_>,
 ) -> Heartbeat {
     let id = &*request.member_id;
-    let is_behind = group.target_epoch >= group.epoch && group.has_unassigned();
+    let is_behind = group.target_epoch >= group.epoch && group.has_unassigned_partitions();
     let must_assign = update_subscription(group, step, cx, request) || is_behind;
     let mut is_next_epoch = false;
     if must_assign || !live.is_hash_current {
         let hash = step.metadata_hash(group);
         is_next_epoch = must_assign || hash != group.metadata_hash;
         if is_next_epoch {
-            step.bump_group_epoch(group, hash);
+            step.bump_share_epoch(group, hash);
         }
         live.is_hash_current = true;
     }
@@ -186,8 +186,8 @@ fn update_subscription(
     }
     let has_other_topics = known.is_none_or(|known| known.topics != updated.topics);
     match known {
-        None => step.rebalance_history(format!("{id} joined as a new member")),
-        Some(_) if has_other_topics => step.rebalance_history(format!("{id} changed its subscription")),
+        None => step.record_rebalance_event(format!("{id} joined as a new member")),
+        Some(_) if has_other_topics => step.record_rebalance_event(format!("{id} changed its subscription")),
         Some(_) => {}
     }
     let record = records::member(&step.id, id, &updated);

@@ -45,11 +45,11 @@ pub(super) fn remove(
     if leaving.is_empty() {
         return;
     }
-    step.rebalance_history(reason());
+    step.record_rebalance_event(reason());
     let group_id = GroupId::clone(&step.id);
     for id in leaving {
         for record in [
-            records::current_tombstone(&group_id, id),
+            records::current_assignment_tombstone(&group_id, id),
             records::target_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
@@ -58,7 +58,7 @@ pub(super) fn remove(
         live.remove_member(id);
     }
     let hash = step.metadata_hash(group);
-    step.bump_group_epoch(group, hash);
+    step.bump_share_epoch(group, hash);
     if group.is_empty() {
         // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
         let record = records::target_epoch(&step.id, group.epoch, 0);

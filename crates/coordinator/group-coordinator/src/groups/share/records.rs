@@ -70,7 +70,7 @@ pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
     Record::ShareCurrent(current_key(group, id), Some(member.current()))
 }
 
-pub(super) fn current_tombstone(group: &str, member: &str) -> Record {
+pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record {
     Record::ShareCurrent(current_key(group, member), None)
 }
 

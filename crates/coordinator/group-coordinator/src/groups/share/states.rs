@@ -106,7 +106,7 @@ impl StatePartitionMetadata {
 
 impl ShareGroup {
     /// Returns whether some initialized partitions of subscribed topics are in no member's target.
-    pub(super) fn has_unassigned(&self) -> bool {
+    pub(super) fn has_unassigned_partitions(&self) -> bool {
         let Some(states) = self.states.as_ref().filter(|_| !self.is_empty()) else { return false };
         let (subscribed, nothing) = (self.subscribed_topics(), BTreeSet::new());
         states.initialized.iter().filter(|(_, (name, _))| subscribed.contains(name.as_str())).any(|(topic, indexes)| {

@@ -12,7 +12,7 @@ impl StepContext<'_> {
     }
 
     /// Bumps the group epoch.
-    pub(super) fn bump_group_epoch(&mut self, group: &mut ShareGroup, metadata_hash: i64) {
+    pub(super) fn bump_share_epoch(&mut self, group: &mut ShareGroup, metadata_hash: i64) {
         let record = records::epoch(&self.id, group.epoch.saturating_add(1), metadata_hash);
         self.record(group, record);
         self.event_counters.share_rebalances += 1;
@@ -22,7 +22,7 @@ impl StepContext<'_> {
     /// coordination.
     pub(super) fn finish_rebalance_if_assigned(&mut self, group: &ShareGroup) {
         if self.rebalance_history.is_rebalancing(&self.id) && (group.is_empty() || group.target_epoch >= group.epoch) {
-            self.rebalance_history.ended(&self.id, self.now, group.epoch, group.members.len());
+            self.rebalance_history.finish_rebalance(&self.id, self.now, group.epoch, group.members.len());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the share protocol's responses and log records.
 
 use super::*;
-use crate::groups::consumer::tests_support::image;
+use crate::groups::consumer::test_support::image;
 use crate::testing::Harness;
 use crate::{Reply, Settings};
 use protocol::messages::alter_share_group_offsets_request::{
@@ -106,7 +106,7 @@ fn clock_set_back_does_not_delay_assignment() {
 }
 
 #[test]
-fn unconfirmed_initialization_is_retried() {
+fn unacknowledged_initialization_is_retried() {
     let mut world = new_harness();
     let first = heartbeat(&mut world, "a", 0, &["t"]).unwrap().initialize.unwrap();
     world.advance_ms(29_000);

@@ -3,7 +3,7 @@
 use super::{EventCounters, GroupCounts};
 use crate::Settings;
 use crate::groups::consumer::LEAVE;
-use crate::groups::consumer::tests_support::image;
+use crate::groups::consumer::test_support::image;
 use crate::testing::{Harness, join_heartbeat, join_request, plain_heartbeat};
 use types::ErrorCode;
 

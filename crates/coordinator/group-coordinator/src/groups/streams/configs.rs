@@ -47,7 +47,9 @@ impl Configs {
         let of_all = Config {
             session_timeout_ms: streams.session_timeout.default_ms,
             heartbeat_interval_ms: streams.heartbeat_interval.default_ms,
-            assignment_interval_ms: streams.assignment_interval.effective(interval(&node).or_else(|| interval(""))),
+            assignment_interval_ms: streams
+                .assignment_interval
+                .effective_value(interval(&node).or_else(|| interval(""))),
             initial_rebalance_delay_ms: streams.initial_rebalance_delay_ms,
             standby_replicas: streams.standby_replicas,
             rack_tags: streams.rack_tags.clone(),
@@ -56,7 +58,7 @@ impl Configs {
             let mut group_config = of_all.clone();
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
                 let number = value.trim().parse::<i32>().ok();
-                let bounded = |bounds: &crate::settings::BoundedConfig| bounds.effective(number);
+                let bounded = |bounds: &crate::settings::BoundedConfig| bounds.effective_value(number);
                 match name {
                     "streams.session.timeout.ms" => group_config.session_timeout_ms = bounded(&streams.session_timeout),
                     "streams.heartbeat.interval.ms" => {

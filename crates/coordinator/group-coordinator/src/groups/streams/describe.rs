@@ -30,7 +30,7 @@ pub struct DescribeOptions {
     /// Whether to include the application's topology description.
     pub topology_description: bool,
     /// Whether to include recent rebalances, in a Thalweg-specific tagged field.
-    pub history: bool,
+    pub with_history: bool,
 }
 
 impl Groups {
@@ -48,7 +48,7 @@ impl Groups {
         let described = ids.map(|id| match self.groups.get(*id) {
             Some(Group::Streams(group, live)) => {
                 let mut described = group.described(id, live, options.topology_description);
-                if options.history {
+                if options.with_history {
                     described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
                 }
                 described
@@ -94,15 +94,16 @@ impl Groups {
         if !group.members.contains_key(&*request.member_id) {
             return Err(unknown_member(id, &request.member_id));
         }
-        let (known, reported) = (group.topology.as_ref().map_or(0, |topology| topology.epoch), request.topology_epoch);
-        if known != reported {
+        let (known, request_epoch) =
+            (group.topology.as_ref().map_or(0, |topology| topology.epoch), request.topology_epoch);
+        if known != request_epoch {
             let reason = format!(
-                "the description's topology epoch {reported} does not match the group's topology epoch {known}"
+                "the description's topology epoch {request_epoch} does not match the group's topology epoch {known}"
             );
             return Err(ApiError::new(ErrorCode::StreamsInvalidTopologyEpoch, reason));
         }
         if request.topology_description.encoded_len(0).is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX) {
-            live.description = Some((reported, Arc::new(request.topology_description.clone().into_owned())));
+            live.description = Some((request_epoch, Arc::new(request.topology_description.clone().into_owned())));
             return Ok(());
         }
         let reason = format!("the description exceeds {DESCRIPTION_BYTES_MAX} bytes; the group continues without it");
@@ -177,7 +178,7 @@ fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &SoftSta
 }
 
 fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&Session>) -> m::Member<'static> {
-    let reported = &member.metadata;
+    let metadata = &member.metadata;
     let maybe = |text: &Option<Cow<'_, str>>| text.as_deref().map(owned_cow);
     let ids = |tasks: &BTreeSet<Task>| {
         listed(tasks, |subtopology_id, partitions| m::TaskIds { subtopology_id, partitions, ..m::TaskIds::default() })
@@ -188,30 +189,31 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&S
         warmup_tasks: ids(&tasks.warmup),
         ..m::Assignment::default()
     };
-    let offsets = |sub: fn(&Session) -> &BTreeMap<Task, i64>| {
-        let offsets = session.map(sub).into_iter().flatten().map(|((subtopology, partition), offset)| m::TaskOffset {
-            subtopology_id: owned_cow(subtopology),
-            partition: *partition,
-            offset: *offset,
-            ..m::TaskOffset::default()
-        });
+    let offsets = |select: fn(&Session) -> &BTreeMap<Task, i64>| {
+        let offsets =
+            session.map(select).into_iter().flatten().map(|((subtopology, partition), offset)| m::TaskOffset {
+                subtopology_id: owned_cow(subtopology),
+                partition: *partition,
+                offset: *offset,
+                ..m::TaskOffset::default()
+            });
         offsets.collect()
     };
     m::Member {
         member_id: owned_cow(id),
         member_epoch: member.epoch,
-        instance_id: maybe(&reported.instance_id),
-        rack_id: maybe(&reported.rack_id),
-        client_id: owned_cow(&reported.client_id),
-        client_host: owned_cow(&reported.client_host),
-        topology_epoch: reported.topology_epoch,
-        process_id: owned_cow(&reported.process_id),
-        user_endpoint: reported.user_endpoint.as_ref().map(|endpoint| m::Endpoint {
+        instance_id: maybe(&metadata.instance_id),
+        rack_id: maybe(&metadata.rack_id),
+        client_id: owned_cow(&metadata.client_id),
+        client_host: owned_cow(&metadata.client_host),
+        topology_epoch: metadata.topology_epoch,
+        process_id: owned_cow(&metadata.process_id),
+        user_endpoint: metadata.user_endpoint.as_ref().map(|endpoint| m::Endpoint {
             host: owned_cow(&endpoint.host),
             port: endpoint.port,
             ..m::Endpoint::default()
         }),
-        client_tags: reported
+        client_tags: metadata
             .client_tags
             .iter()
             .map(|tag| m::KeyValue { key: owned_cow(&tag.key), value: owned_cow(&tag.value), ..m::KeyValue::default() })

@@ -28,11 +28,11 @@ pub(crate) fn heartbeat(
     request: &StreamsGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let reported = validate::check(request).and_then(|()| match request.member_epoch {
+    let result = validate::check(request).and_then(|()| match request.member_epoch {
         LEAVE | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
         _ => handle_heartbeat(groups, cx, request, effects),
     });
-    effects.reply(cx.request_id, reported.map(|reported| Reply::StreamsHeartbeat(Box::new(reported))));
+    effects.reply(cx.request_id, result.map(|result| Reply::StreamsHeartbeat(Box::new(result))));
 }
 
 fn handle_heartbeat(
@@ -83,8 +83,8 @@ fn apply_heartbeat(
         replace_static_member(group, live, step, &old, id);
     }
     let (was_empty, is_known) = (group.is_empty(), live.configured_topology.is_some() && admitted.topology.is_none());
-    let reported = updated_metadata(group.members.get(id), cx, request, admitted.topology_epoch);
-    let has_changed = reported.is_some_and(|reported| describe(group, live, step, id, reported));
+    let new_metadata = updated_metadata(group.members.get(id), cx, request, admitted.topology_epoch);
+    let has_changed = new_metadata.is_some_and(|new_metadata| describe(group, live, step, id, new_metadata));
     if let Some(topology) = admitted.topology {
         live.description = None;
         let record = records::topology(&step.id, topology);
@@ -135,11 +135,11 @@ fn replace_static_member(
     let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
     let had = group.target_assignments.get(old).cloned().unwrap_or_default();
     let instance = member.metadata.instance_id.as_deref().unwrap_or_default();
-    step.rebalance_history(format!("static member {instance} rejoined as {new}; {old} is fenced"));
+    step.record_rebalance_event(format!("static member {instance} rejoined as {new}; {old} is fenced"));
     step.rebalance_history.rename_member(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records = [
-        records::current_tombstone(&group_id, old),
+        records::current_assignment_tombstone(&group_id, old),
         records::target_tombstone(&group_id, old),
         records::member_tombstone(&group_id, old),
         records::member(&group_id, new, member.metadata.clone()),
@@ -177,19 +177,19 @@ fn updated_metadata(
         rack_id: None,
         ..StreamsGroupMemberMetadataValue::default()
     };
-    let mut reported = known.cloned().unwrap_or_else(new);
-    reported.client_id = Cow::Owned(cx.client_id.to_owned());
-    reported.client_host = Cow::Owned(cx.client_host.to_owned());
-    reported.instance_id = owned_text(&request.instance_id).or(reported.instance_id);
-    reported.rack_id = owned_text(&request.rack_id).or(reported.rack_id);
-    reported.process_id = owned_text(&request.process_id).unwrap_or(reported.process_id);
-    reported.topology_epoch = topology_epoch.unwrap_or(reported.topology_epoch);
+    let mut metadata = known.cloned().unwrap_or_else(new);
+    metadata.client_id = Cow::Owned(cx.client_id.to_owned());
+    metadata.client_host = Cow::Owned(cx.client_host.to_owned());
+    metadata.instance_id = owned_text(&request.instance_id).or(metadata.instance_id);
+    metadata.rack_id = owned_text(&request.rack_id).or(metadata.rack_id);
+    metadata.process_id = owned_text(&request.process_id).unwrap_or(metadata.process_id);
+    metadata.topology_epoch = topology_epoch.unwrap_or(metadata.topology_epoch);
     if request.rebalance_timeout_ms != -1 {
-        reported.rebalance_timeout_ms = request.rebalance_timeout_ms;
+        metadata.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
     if let Some(endpoint) = &request.user_endpoint {
         let host = Cow::Owned(endpoint.host.to_string());
-        reported.user_endpoint = Some(Endpoint { host, port: endpoint.port, ..Endpoint::default() });
+        metadata.user_endpoint = Some(Endpoint { host, port: endpoint.port, ..Endpoint::default() });
     }
     if let Some(tags) = &request.client_tags {
         let owned_text = |text: &str| Cow::Owned(text.to_owned());
@@ -198,10 +198,10 @@ fn updated_metadata(
             value: owned_text(&tag.value),
             ..KeyValue::default()
         });
-        reported.client_tags = tags.collect();
-        reported.client_tags.sort_by(|a, b| a.key.cmp(&b.key));
+        metadata.client_tags = tags.collect();
+        metadata.client_tags.sort_by(|a, b| a.key.cmp(&b.key));
     }
-    (known != Some(&reported)).then_some(reported)
+    (known != Some(&metadata)).then_some(metadata)
 }
 
 /// Persists a member's metadata. Returns whether the change requires a new assignment.
@@ -210,12 +210,12 @@ fn describe(
     live: &mut SoftState,
     step: &mut StepContext<'_>,
     id: &str,
-    reported: StreamsGroupMemberMetadataValue<'static>,
+    metadata: StreamsGroupMemberMetadataValue<'static>,
 ) -> bool {
     let known = group.members.get(id).map(|member| &member.metadata);
     let instance =
-        reported.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
-    if known.and_then(|known| known.user_endpoint.as_ref()) != reported.user_endpoint.as_ref() {
+        metadata.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
+    if known.and_then(|known| known.user_endpoint.as_ref()) != metadata.user_endpoint.as_ref() {
         live.endpoint_epoch += 1;
     }
     // A static member may change its client ID and address without a rebalance. That is the purpose of static
@@ -224,18 +224,19 @@ fn describe(
         let decisive = |value: &StreamsGroupMemberMetadataValue<'_>| {
             (value.topology_epoch, value.process_id.to_string(), value.rack_id.as_deref().map(str::to_owned))
         };
-        reported.instance_id.is_none()
-            || decisive(known) != decisive(&reported)
-            || known.client_tags != reported.client_tags
+        metadata.instance_id.is_none()
+            || decisive(known) != decisive(&metadata)
+            || known.client_tags != metadata.client_tags
     });
     match known {
-        None => {
-            step.rebalance_history(format!("{id}{instance} joined as a new member of process {}", reported.process_id))
-        }
-        Some(_) if must_assign => step.rebalance_history(format!("{id}{instance} updated its member metadata")),
+        None => step.record_rebalance_event(format!(
+            "{id}{instance} joined as a new member of process {}",
+            metadata.process_id
+        )),
+        Some(_) if must_assign => step.record_rebalance_event(format!("{id}{instance} updated its member metadata")),
         Some(_) => {}
     }
-    let record = records::member(&step.id, id, reported);
+    let record = records::member(&step.id, id, metadata);
     step.record(group, record);
     must_assign
 }
@@ -273,7 +274,9 @@ fn maybe_bump_epoch(group: &mut StreamsGroup, live: &SoftState, step: &mut StepC
     };
     if must || head != group.metadata {
         if !must {
-            step.rebalance_history("the application's required topics or the group's configuration changed".to_owned());
+            step.record_rebalance_event(
+                "the application's required topics or the group's configuration changed".to_owned(),
+            );
         }
         step.bump_streams_epoch(group, head);
     }

@@ -55,9 +55,11 @@ pub(super) fn handle_leave_heartbeat(
 fn leave_temporarily(group: &mut StreamsGroup, step: &mut StepContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let task_epochs = member.assigned.active.iter().map(|task| (task.clone(), 0)).collect();
-    let absent_member = Member { epoch: STATIC_LEAVE_EPOCH, revoking_tasks: Tasks::default(), task_epochs, ..member };
+    let absent_member = Member { epoch: STATIC_LEAVE_EPOCH, revoking: Tasks::default(), task_epochs, ..member };
     let instance = absent_member.metadata.instance_id.as_deref().unwrap_or_default();
-    step.rebalance_history(format!("static member {instance} ({id}) left temporarily; its tasks stay assigned to it"));
+    step.record_rebalance_event(format!(
+        "static member {instance} ({id}) left temporarily; its tasks stay assigned to it"
+    ));
     let record = records::current(&step.id, id, &absent_member);
     step.record(group, record);
 }
@@ -73,13 +75,13 @@ pub(super) fn remove(
     if leaving.is_empty() {
         return;
     }
-    step.rebalance_history(reason());
+    step.record_rebalance_event(reason());
     let group_id = GroupId::clone(&step.id);
     for id in leaving {
         let has_endpoint = group.members.get(id).is_some_and(|member| member.metadata.user_endpoint.is_some());
         live.endpoint_epoch += i32::from(has_endpoint);
         for record in [
-            records::current_tombstone(&group_id, id),
+            records::current_assignment_tombstone(&group_id, id),
             records::target_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {

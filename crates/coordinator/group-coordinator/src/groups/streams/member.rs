@@ -55,7 +55,7 @@ pub struct Member {
     /// The assigned tasks.
     pub assigned: Tasks,
     /// The tasks pending revocation.
-    pub revoking_tasks: Tasks,
+    pub revoking: Tasks,
     /// The epoch at which each active task was assigned, including tasks pending revocation.
     pub task_epochs: BTreeMap<Task, i32>,
 }
@@ -68,7 +68,7 @@ impl Default for Member {
             epoch: 0,
             previous_epoch: -1,
             assigned: Tasks::default(),
-            revoking_tasks: Tasks::default(),
+            revoking: Tasks::default(),
             task_epochs: BTreeMap::new(),
         }
     }
@@ -88,7 +88,7 @@ impl Member {
 
     /// Returns whether the member owns the task in this role or has yet to revoke it.
     pub(super) fn owns_task(&self, task: &Task, role: Role) -> bool {
-        self.assigned.in_role(role).contains(task) || self.revoking_tasks.in_role(role).contains(task)
+        self.assigned.in_role(role).contains(task) || self.revoking.in_role(role).contains(task)
     }
 
     pub(super) fn advance_to_epoch(&mut self, epoch: i32) {
@@ -106,7 +106,7 @@ impl Member {
             standby: tasks(&value.standby_tasks),
             warmup: tasks(&value.warmup_tasks),
         };
-        self.revoking_tasks = Tasks {
+        self.revoking = Tasks {
             active: tasks(&value.active_tasks_pending_revocation),
             standby: tasks(&value.standby_tasks_pending_revocation),
             warmup: tasks(&value.warmup_tasks_pending_revocation),
@@ -135,9 +135,9 @@ impl Member {
             active_tasks: active(&self.assigned.active),
             standby_tasks: copies(&self.assigned.standby),
             warmup_tasks: copies(&self.assigned.warmup),
-            active_tasks_pending_revocation: active(&self.revoking_tasks.active),
-            standby_tasks_pending_revocation: copies(&self.revoking_tasks.standby),
-            warmup_tasks_pending_revocation: copies(&self.revoking_tasks.warmup),
+            active_tasks_pending_revocation: active(&self.revoking.active),
+            standby_tasks_pending_revocation: copies(&self.revoking.standby),
+            warmup_tasks_pending_revocation: copies(&self.revoking.warmup),
             ..StreamsGroupCurrentMemberAssignmentValue::default()
         }
     }

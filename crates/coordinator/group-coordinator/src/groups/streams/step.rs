@@ -22,7 +22,7 @@ impl StepContext<'_> {
     pub(super) fn maybe_finish_rebalance(&mut self, group: &StreamsGroup) {
         if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
             self.rebalance_history.assigned(&self.id, group.owners());
-            self.rebalance_history.ended(&self.id, self.now, group.epoch(), group.members().len());
+            self.rebalance_history.finish_rebalance(&self.id, self.now, group.epoch(), group.members().len());
         }
     }
 }

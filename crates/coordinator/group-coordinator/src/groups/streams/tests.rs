@@ -1,10 +1,10 @@
 //! Tests of the streams protocol. The request sequences were recorded from Kafka Streams 4.4.0 against Apache Kafka
 //! 4.4.0 (2026-12-18). The expected responses are Kafka's unless a comment says otherwise.
 
-use super::tests_support::{has, join_heartbeat, no_delay_settings, plain_heartbeat, topic};
+use super::test_support::{has, join_heartbeat, no_delay_settings, plain_heartbeat, topic};
 use super::{MemberState, State, StreamsGroup, records};
 use crate::groups::consumer::TopicHashes;
-use crate::groups::consumer::tests_support::{add_topic, image};
+use crate::groups::consumer::test_support::{add_topic, image};
 use crate::groups::step::ReplayableGroup;
 use crate::testing::{Harness, code, join_request};
 use crate::{Group, Record, Settings};
@@ -274,7 +274,7 @@ fn topology_description_is_requested_until_stored() {
         "only one member should be asked for the description"
     );
     let described = |world: &mut Harness| {
-        let options = super::DescribeOptions { topology_description: true, history: false };
+        let options = super::DescribeOptions { topology_description: true, with_history: false };
         let ticket = world.send_request(1, |groups, cx, effects| groups.describe_streams(cx, &["g"], options, effects));
         match world.take_reply(ticket) {
             Some(Ok(crate::Reply::StreamsDescribe(mut all))) => all.remove(0),

@@ -76,10 +76,12 @@ fn internal<'a, 'b>(sub: &'a Subtopology<'b>) -> impl Iterator<Item = &'a TopicI
 
 /// Returns all topics that determine the group's tasks.
 pub(super) fn required<'a>(topology: &'a StreamsGroupTopologyValue<'_>) -> BTreeSet<&'a str> {
-    let sub = |sub: &'a Subtopology<'_>| {
-        subtopology_inputs(sub).chain(sub.state_changelog_topics.iter().map(|topic| &*topic.name)).collect::<Vec<_>>()
+    let topics_of = |topics_of: &'a Subtopology<'_>| {
+        subtopology_inputs(topics_of)
+            .chain(topics_of.state_changelog_topics.iter().map(|topic| &*topic.name))
+            .collect::<Vec<_>>()
     };
-    topology.subtopologies.iter().flat_map(sub).collect()
+    topology.subtopologies.iter().flat_map(topics_of).collect()
 }
 
 /// Formats up to three names, followed by the number of additional ones.
@@ -219,18 +221,18 @@ fn configure_subtopologies(
     topology: &StreamsGroupTopologyValue<'_>,
     counts: &BTreeMap<&str, i32>,
 ) -> Result<BTreeMap<Arc<str>, ConfiguredSubtopology>, ApiError> {
-    let sub = |sub: &Subtopology<'_>| {
+    let configure_one = |configure_one: &Subtopology<'_>| {
         let input_topics =
-            subtopology_inputs(sub).map(|name| (name.to_owned(), counts.get(name).copied().unwrap_or(0)));
+            subtopology_inputs(configure_one).map(|name| (name.to_owned(), counts.get(name).copied().unwrap_or(0)));
         let input_topics: Vec<(String, i32)> = input_topics.collect();
         let tasks = input_topics.iter().map(|(_, count)| *count).max().unwrap_or(0);
         (
-            Arc::from(&*sub.subtopology_id),
-            ConfiguredSubtopology { tasks, has_state: !sub.state_changelog_topics.is_empty(), input_topics },
+            Arc::from(&*configure_one.subtopology_id),
+            ConfiguredSubtopology { tasks, has_state: !configure_one.state_changelog_topics.is_empty(), input_topics },
         )
     };
-    let all: BTreeMap<Arc<str>, ConfiguredSubtopology> = topology.subtopologies.iter().map(sub).collect();
-    let tasks: i64 = all.values().map(|sub| i64::from(sub.tasks)).sum();
+    let all: BTreeMap<Arc<str>, ConfiguredSubtopology> = topology.subtopologies.iter().map(configure_one).collect();
+    let tasks: i64 = all.values().map(|configure_one| i64::from(configure_one.tasks)).sum();
     if tasks > TASKS_MAX {
         return Err(invalid(format!("the topology has {tasks} tasks; the limit is {TASKS_MAX}")));
     }

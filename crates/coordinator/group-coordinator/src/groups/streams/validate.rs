@@ -36,7 +36,7 @@ fn invalid(reason: impl Into<Cow<'static, str>>) -> ApiError {
 /// Validates the request fields, independent of the group's state.
 pub(super) fn check(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
     let is_empty = |text: &Option<Cow<'_, str>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
-    let reported = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    let task_lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     if subtopologies.into_iter().any(|sub| !sub.source_topic_regex.is_empty()) {
         return Err(invalid("Regular expressions for source topics are not supported yet."));
@@ -60,7 +60,7 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Ap
         0 => {
             let names = ["ActiveTasks", "StandbyTasks", "WarmupTasks"];
             let invalid_field =
-                names.iter().zip(reported).find(|(_, tasks)| tasks.as_ref().is_none_or(|tasks| !tasks.is_empty()));
+                names.iter().zip(task_lists).find(|(_, tasks)| tasks.as_ref().is_none_or(|tasks| !tasks.is_empty()));
             if let Some((name, _)) = invalid_field {
                 return Err(invalid(format!("{name} must be empty when (re-)joining.")));
             }
@@ -77,7 +77,7 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Ap
         }
         _ => {}
     }
-    if reported.iter().any(|tasks| tasks.is_some()) && reported.iter().any(|tasks| tasks.is_none()) {
+    if task_lists.iter().any(|tasks| tasks.is_some()) && task_lists.iter().any(|tasks| tasks.is_none()) {
         return Err(invalid("If one task-type is non-null, all must be non-null."));
     }
     Ok(())
@@ -168,9 +168,9 @@ pub(super) fn validate_membership(
         let reason = format!("The streams group has reached its maximum capacity of {size_max} members.");
         return Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason));
     }
-    let reported = request.topology.as_ref().map(to_topology_value);
-    let topology_epoch = reported.as_ref().map(|reported| reported.epoch);
-    let topology = reported.map_or(Ok(None), |reported| topology_to_adopt(group, reported))?;
+    let requested = request.topology.as_ref().map(to_topology_value);
+    let topology_epoch = requested.as_ref().map(|requested| requested.epoch);
+    let topology = requested.map_or(Ok(None), |requested| topology_to_adopt(group, requested))?;
     let configured_topology = match (&topology, &group.topology) {
         (Some(new), _) => Arc::new(topology::configure(new, image)?),
         (None, Some(known)) => live.configured_topology(known, image)?,
@@ -192,16 +192,16 @@ pub(super) fn validate_membership(
 /// epoch is admitted and told that its topology is stale.
 fn topology_to_adopt(
     group: &StreamsGroup,
-    reported: StreamsGroupTopologyValue<'static>,
+    requested: StreamsGroupTopologyValue<'static>,
 ) -> Result<Option<StreamsGroupTopologyValue<'static>>, ApiError> {
     match &group.topology {
-        Some(known) if *known == reported => Ok(None),
-        Some(known) if !group.is_empty() && reported.epoch < known.epoch => Ok(None),
+        Some(known) if *known == requested => Ok(None),
+        Some(known) if !group.is_empty() && requested.epoch < known.epoch => Ok(None),
         Some(_) if !group.is_empty() => Err(invalid("Topology updates are not supported yet.")),
         Some(_) | None => {
-            topology::check(&reported)?;
-            if reported.encoded_len(0).is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX) {
-                return Ok(Some(reported));
+            topology::check(&requested)?;
+            if requested.encoded_len(0).is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX) {
+                return Ok(Some(requested));
             }
             let reason = format!("the topology exceeds the record size limit of {RECORD_BYTES_MAX} bytes");
             Err(ApiError::new(ErrorCode::StreamsInvalidTopology, reason))

@@ -242,7 +242,7 @@ fn every_record_type_survives_a_snapshot() {
 }
 
 #[test]
-fn found_by_fuzzing_snapshot_omits_fields_its_level_lacks() {
+fn fuzz_regression_snapshot_omits_fields_unsupported_by_metadata_version() {
     let broker = RegisterBrokerRecord { broker_id: 1, is_migrating_zk_broker: true, ..RegisterBrokerRecord::default() };
     for (mv, retained) in [(7, false), (8, true), (33, true)] {
         let image = image(&[level(mv), broker.clone().into()]);
@@ -257,7 +257,7 @@ fn found_by_fuzzing_snapshot_omits_fields_its_level_lacks() {
 }
 
 #[test]
-fn found_by_fuzzing_topic_names_and_ids_stay_one_to_one() {
+fn fuzz_regression_topic_names_and_ids_stay_one_to_one() {
     for records in [[topic(1, "a"), topic(1, "b"), topic(1, "b")], [topic(1, "a"), topic(2, "a"), topic(3, "a")]] {
         let image = image(&records);
         assert_eq!((image.topics().len(), image.topics().iter().count()), (1, 1), "{records:?}");
@@ -265,7 +265,7 @@ fn found_by_fuzzing_topic_names_and_ids_stay_one_to_one() {
 }
 
 #[test]
-fn found_by_fuzzing_epochs_saturate_at_max() {
+fn fuzz_regression_epochs_saturate_at_max() {
     let MetadataRecord::Partition(record) = partition(9, 0) else { panic!("expected a partition record") };
     let record = PartitionRecord { leader_epoch: i32::MAX, partition_epoch: i32::MAX, ..record };
     let change = PartitionChangeRecord { topic_id: Uuid(9), leader: 1, ..PartitionChangeRecord::default() };

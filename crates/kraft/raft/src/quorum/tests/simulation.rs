@@ -29,7 +29,7 @@ struct Node {
     quorum: Option<Quorum>,
     log: Vec<Entry>,
     /// The number of synced batches. A crash loses the rest.
-    synced: usize,
+    synced_batches: usize,
     /// The snapshots, each with the number of batches that it covers.
     snapshots: BTreeMap<SnapshotId, usize>,
     /// The number of batches that exist only in snapshots. They stay in `log` for comparison.
@@ -46,7 +46,7 @@ struct Node {
 }
 
 impl Node {
-    fn before_start(&self) -> EpochEnd {
+    fn epoch_before_start(&self) -> EpochEnd {
         let last = self.trimmed_batches.checked_sub(1).map(|at| &self.log[at]);
         last.map_or(EpochEnd::EMPTY, |entry| EpochEnd { epoch: entry.epoch, end: entry.end })
     }
@@ -127,7 +127,7 @@ struct Simulation {
     sequence: u64,
     rng: SeededRng,
     seed: u64,
-    fault_rates: FaultProbabilities,
+    fault_probabilities: FaultProbabilities,
     network_partition: BTreeSet<(i32, i32)>,
     /// The sender and destination of each request. The destination is a node ID or a bootstrap server's pseudo ID.
     request_routes: BTreeMap<u64, (i32, i32)>,
@@ -152,7 +152,7 @@ impl Simulation {
             let node = Node {
                 quorum: None,
                 log: Vec::new(),
-                synced: 0,
+                synced_batches: 0,
                 snapshots: BTreeMap::new(),
                 trimmed_batches: 0,
                 state: ElectionState::unattached(vec![]),
@@ -171,7 +171,7 @@ impl Simulation {
             sequence: 0,
             rng: SeededRng::new(seed),
             seed,
-            fault_rates: NO_FAULTS,
+            fault_probabilities: NO_FAULTS,
             network_partition: BTreeSet::new(),
             request_routes: BTreeMap::new(),
             injected_bug,
@@ -184,7 +184,7 @@ impl Simulation {
         simulation
     }
 
-    fn chance(&mut self, thousandths: u64) -> bool {
+    fn random_chance(&mut self, thousandths: u64) -> bool {
         self.rng.below(1_000) < thousandths
     }
 
@@ -198,7 +198,7 @@ impl Simulation {
         let is_dynamic = self.initial_voters.kraft_version > 0;
         let servers = self.nodes.keys().filter(|_| is_dynamic).map(|id| members::server(*id));
         let settings = Settings {
-            local: members::voter(id, self.nodes[&id].directory),
+            local_replica: members::voter(id, self.nodes[&id].directory),
             voters: self.nodes[&id].initial_voters.clone(),
             bootstrap: servers.collect(),
             auto_join: id % 3 == 0,
@@ -207,7 +207,8 @@ impl Simulation {
         };
         let node = self.nodes.get_mut(&id).unwrap();
         let starts = node.log[node.trimmed_batches..].iter().map(|entry| (entry.epoch, entry.base));
-        let log = LogEpochs::new(node.before_start(), starts, node.log.last().map_or(Offset(0), |entry| entry.end));
+        let log =
+            LogEpochs::new(node.epoch_before_start(), starts, node.log.last().map_or(Offset(0), |entry| entry.end));
         let end = log.log_end();
         let mut quorum = Quorum::new(settings, node.state.clone(), log, voters);
         quorum.injected_bug = self.injected_bug;
@@ -222,7 +223,7 @@ impl Simulation {
     fn crash(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).unwrap();
         node.quorum = None;
-        node.log.truncate(node.synced);
+        node.log.truncate(node.synced_batches);
         node.sync_at = None;
         self.history.on_restart(id);
     }
@@ -245,13 +246,13 @@ impl Simulation {
                 Output::Persist(state) => node.state = state,
                 Output::Append(bytes) => {
                     node.log.extend(entries(&bytes));
-                    let at = self.now + self.rng.below(self.fault_rates.max_delay_ns) + 1;
+                    let at = self.now + self.rng.below(self.fault_probabilities.max_delay_ns) + 1;
                     let node = self.nodes.get_mut(&id).unwrap();
                     node.sync_at = Some(node.sync_at.map_or(at, |before| before.min(at)));
                 }
                 Output::Truncate(end) => {
                     node.log.retain(|entry| entry.end <= end);
-                    node.synced = node.synced.min(node.log.len());
+                    node.synced_batches = node.synced_batches.min(node.log.len());
                 }
                 Output::SendRequest { to, request } => {
                     if matches!(request, Request::ChangeVoters(_)) {
@@ -260,21 +261,21 @@ impl Simulation {
                     self.send_message(id, to.0, &Message::Request(request));
                 }
                 Output::Respond { request, response } => self.respond(request, response),
-                Output::RespondWithRecords { request, from, mut response } => {
-                    let batches = 1 + self.rng.below(self.fault_rates.batches_max) as usize;
+                Output::RespondWithRecords { request, start_offset, mut response } => {
+                    let batches = 1 + self.rng.below(self.fault_probabilities.batches_max) as usize;
                     let node = &self.nodes[&id];
                     assert!(
-                        from >= node.before_start().end,
-                        "seed {}: node {id} no longer has record {from}",
+                        start_offset >= node.epoch_before_start().end,
+                        "seed {}: node {id} no longer has record {start_offset}",
                         self.seed
                     );
-                    let read = node.log.iter().filter(|entry| entry.base >= from).take(batches);
+                    let read = node.log.iter().filter(|entry| entry.base >= start_offset).take(batches);
                     response.records = read.flat_map(|entry| entry.bytes.clone()).collect();
                     self.respond(request, Response::Fetch(response));
                 }
-                Output::Load { from, snapshot } => {
-                    let delay = 1 + self.rng.below(self.fault_rates.max_delay_ns);
-                    self.schedule(delay, Event::Load { node: id, leader: from.0, snapshot });
+                Output::Load { from: start_offset, snapshot } => {
+                    let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
+                    self.schedule(delay, Event::Load { node: id, leader: start_offset.0, snapshot });
                 }
                 Output::HighWatermark(offset) => self.committed(id, offset),
             }
@@ -289,13 +290,13 @@ impl Simulation {
     }
 
     fn send_message(&mut self, from: i32, to: i32, message: &Message) {
-        let copies = if self.chance(self.fault_rates.message_loss) {
+        let copies = if self.random_chance(self.fault_probabilities.message_loss) {
             0
         } else {
-            1 + u64::from(self.chance(self.fault_rates.duplication))
+            1 + u64::from(self.random_chance(self.fault_probabilities.duplication))
         };
         for _ in 0..copies {
-            let delay = 1 + self.rng.below(self.fault_rates.max_delay_ns);
+            let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
             self.schedule(delay, Event::Deliver { from, to, message: message.clone() });
         }
     }
@@ -313,17 +314,17 @@ impl Simulation {
             self.handle_event(event);
         } else if let Some((at, id)) = sync.filter(|sync| Some(sync.0) == next) {
             debug_assert!(at <= self.now);
-            self.synced(id);
+            self.complete_sync(id);
         } else if let Some((_, id)) = timer {
             self.step(id, RaftInput::Tick);
         }
         self.check();
     }
 
-    fn synced(&mut self, id: i32) {
+    fn complete_sync(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).unwrap();
         node.sync_at = None;
-        node.synced = node.log.len();
+        node.synced_batches = node.log.len();
         let end = node.log.last().map_or(Offset(0), |entry| entry.end);
         self.step(id, RaftInput::Durable(end));
     }
@@ -336,7 +337,7 @@ impl Simulation {
             Event::Deliver { from, to, message: Message::Request(_) }
                 if !self.nodes[&members::resolve_node_id(to)].is_up() =>
             {
-                let delay = 1 + self.rng.below(self.fault_rates.max_delay_ns);
+                let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
                 self.schedule(delay, Event::ConnectionRefused { from, target: to });
             }
             Event::Deliver { from, to, message } => {
@@ -375,7 +376,7 @@ impl Simulation {
         if !node.quorum.as_ref().is_some_and(|quorum| quorum.is_fetching_snapshot(snapshot)) {
             return;
         }
-        (node.synced, node.trimmed_batches, node.log) = (log.len(), log.len(), log);
+        (node.synced_batches, node.trimmed_batches, node.log) = (log.len(), log.len(), log);
         node.snapshots.insert(snapshot, node.trimmed_batches);
         self.history.snapshots_fetched += 1;
         let voters = self.stored_voters(id).latest().clone();
@@ -384,10 +385,11 @@ impl Simulation {
 
     /// Takes a snapshot of a node's committed records, and randomly trims the batches that it covers.
     fn snapshot(&mut self, id: i32) {
-        let trims = self.chance(500);
+        let trims = self.random_chance(500);
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(quorum) = &mut node.quorum else { return };
-        let committed = node.log[..node.synced].iter().take_while(|entry| entry.end <= quorum.high_watermark()).count();
+        let committed =
+            node.log[..node.synced_batches].iter().take_while(|entry| entry.end <= quorum.high_watermark()).count();
         let Some(last) = committed.checked_sub(1).map(|at| &node.log[at]) else { return };
         let snapshot = SnapshotId { end_offset: last.end, epoch: last.epoch };
         node.snapshots.insert(snapshot, committed);
@@ -401,12 +403,12 @@ impl Simulation {
     fn inject_random_events(&mut self) {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let any = ids[self.rng.below(ids.len() as u64) as usize];
-        if self.chance(self.fault_rates.crash) && self.nodes[&any].quorum.is_some() {
+        if self.random_chance(self.fault_probabilities.crash) && self.nodes[&any].quorum.is_some() {
             self.crash(any);
             let down = self.rng.below(3_000) * MILLISECOND;
             self.schedule(down, Event::Restart { node: any });
         }
-        if self.chance(self.fault_rates.network_partition) {
+        if self.random_chance(self.fault_probabilities.network_partition) {
             // Block a third of all connections, each in one direction, because real partitions are not clean either.
             for from in &ids {
                 for to in &ids {
@@ -418,10 +420,10 @@ impl Simulation {
             let lasts = self.rng.below(8_000) * MILLISECOND;
             self.schedule(lasts, Event::HealNetwork);
         }
-        if self.chance(100) {
+        if self.random_chance(100) {
             self.append(any);
         }
-        if self.chance(20) {
+        if self.random_chance(20) {
             self.snapshot(any);
         }
         if self.initial_voters.kraft_version > 0 {
@@ -496,7 +498,7 @@ impl Simulation {
     /// Heals the network and starts all nodes. Then a leader must be elected, and a record that it appends must be
     /// committed on every node.
     fn heal_and_verify(&mut self) {
-        self.fault_rates = NO_FAULTS;
+        self.fault_probabilities = NO_FAULTS;
         self.network_partition.clear();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             if self.nodes[&id].quorum.is_none() {

@@ -42,7 +42,7 @@ impl<'a> Check<'a> {
             _ => {}
         }
         let keywords = ["ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"];
-        self.check_additional(
+        self.check_additional_keyword(
             new.0,
             readers.additional_items,
             old.0,

@@ -84,14 +84,18 @@ fn number(object: &Object, keyword: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{RoleLabels, Schema, SchemaType};
+    use crate::{ReaderWriterLabels, Schema, SchemaType};
 
     /// Regression test: a schema with such a limit could not be registered again with a different description.
     #[test]
     fn schema_with_multiple_of_is_compatible_with_itself() {
         for text in [r#"{"type":"integer","multipleOf":0}"#, r#"{"type":"number","multipleOf":0.1}"#] {
             let schema = Schema::parse(SchemaType::Json, text, &[]).expect("the schema should parse");
-            assert_eq!(schema.incompatibilities(&schema, RoleLabels::BACKWARD), Some(Vec::new()), "{text}");
+            assert_eq!(
+                schema.find_incompatibilities(&schema, ReaderWriterLabels::BACKWARD),
+                Some(Vec::new()),
+                "{text}"
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::limits::{OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS};
 use super::{Check, Shape, Subschema, child_path};
-use crate::difference::RoleLabels;
+use crate::difference::ReaderWriterLabels;
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
@@ -22,7 +22,7 @@ impl<'a> Check<'a> {
         self.check_dependencies(new, old, path);
         let keywords = ["ADDITIONAL_PROPERTIES_REMOVED", "ADDITIONAL_PROPERTIES_NARROWED"];
         let at = child_path(path, "additionalProperties");
-        self.check_additional(
+        self.check_additional_keyword(
             new.0,
             new.1.get("additionalProperties"),
             old.0,
@@ -56,7 +56,7 @@ impl<'a> Check<'a> {
         path: &str,
     ) {
         let is_demanded = is_required(new, name) && !has_default(property.json);
-        let RoleLabels { reader, writer } = self.roles;
+        let ReaderWriterLabels { reader, writer } = self.roles;
         match content_model(old, name) {
             ContentModel::Open if !matches!(self.reader.shape(property), Shape::Any) => {
                 let description = format!(
@@ -139,7 +139,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks `additionalProperties` or `additionalItems`. A missing or `true` value means an open content model.
-    pub(super) fn check_additional(
+    pub(super) fn check_additional_keyword(
         &mut self,
         new_at: Subschema<'a>,
         new: Option<&'a Json>,

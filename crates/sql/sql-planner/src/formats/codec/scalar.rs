@@ -51,7 +51,7 @@ pub(super) fn read(kind: SchemaType, json: &Json, ty: &Type, to: &mut String) ->
             return Some(());
         }
     };
-    json::write(&value, ty, TimeFormat::Numbers, to);
+    json::write(&value, ty, TimeFormat::Numeric, to);
     Some(())
 }
 
@@ -74,7 +74,7 @@ pub(super) fn write(
             crate::cast::read(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
         }
         _ => {
-            json::write(value, ty, TimeFormat::Numbers, to);
+            json::write(value, ty, TimeFormat::Numeric, to);
             return Ok(());
         }
     };

@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// Returns the shape of `schema`, whose references to other schemas must already be resolved.
-pub(super) fn shape(schema: &Json, walk: &mut Traversal) -> SchemaShape {
+pub(super) fn from_avro(schema: &Json, walk: &mut Traversal) -> SchemaShape {
     Names::default().shape(schema, "", walk)
 }
 
@@ -19,7 +19,7 @@ impl<'a> Names<'a> {
         match node {
             Json::String(name) => {
                 let full = full_name(name, namespace);
-                match (primitive(name), self.0.get(&full).copied()) {
+                match (primitive_type(name), self.0.get(&full).copied()) {
                     (Some(node), _) => SchemaShape::Scalar(node),
                     (None, Some(definition)) => self.named_type_shape(definition, full, walk),
                     (None, None) => SchemaShape::Json,
@@ -81,7 +81,7 @@ impl<'a> Names<'a> {
     }
 }
 
-fn primitive(name: &str) -> Option<Type> {
+fn primitive_type(name: &str) -> Option<Type> {
     Some(match name {
         "boolean" => Type::Boolean,
         "int" => Type::Int,

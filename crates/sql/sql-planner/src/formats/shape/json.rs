@@ -4,7 +4,7 @@ use super::{Field, SchemaShape, Traversal, decimal, numeric_attribute};
 use crate::types::Type;
 use serde_json::{Map, Value as Json};
 
-pub(super) fn shape(schema: &Json, walk: &mut Traversal) -> SchemaShape {
+pub(super) fn from_json_schema(schema: &Json, walk: &mut Traversal) -> SchemaShape {
     subschema_shape(schema, schema, walk)
 }
 

@@ -111,7 +111,7 @@ fn row_to_json(row: &Row, types: &[Type]) -> String {
     let mut text = String::from("[");
     for (at, (value, ty)) in row.0.iter().zip(types).enumerate() {
         text.push_str(if at > 0 { "," } else { "" });
-        json::write(value, ty, TimeFormat::Numbers, &mut text);
+        json::write(value, ty, TimeFormat::Numeric, &mut text);
     }
     text + "]"
 }

@@ -3,7 +3,7 @@
 use super::{Catalog, InsertedRecord};
 use crate::ast::{Expression, ExpressionKind as Written, Role};
 use crate::compile::Compiler;
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::formats::Layout;
 use crate::limits::{VALUE_BYTES_MAX, size};
 use crate::names::Name;
@@ -16,7 +16,7 @@ impl Catalog {
     pub(super) fn writable(&self, name: &Name) -> Result<Arc<Source>> {
         let source = self.lookup_source(name)?;
         if source.is_read_only {
-            return reject(name.position, format!("cannot write to {}: a SOURCE is read-only", name.text));
+            return error_at(name.position, format!("cannot write to {}: a SOURCE is read-only", name.text));
         }
         source.key.check_writable(name.position)?;
         source.value.check_writable(name.position)?;
@@ -35,11 +35,14 @@ impl Catalog {
             into.columns.iter().map(|column| Name { text: column.name.clone(), position: name.position }).collect();
         let columns = if columns.is_empty() { &all } else { columns };
         if columns.len() != values.len() {
-            return reject(name.position, format!("INSERT has {} columns but {} values", columns.len(), values.len()));
+            return error_at(
+                name.position,
+                format!("INSERT has {} columns but {} values", columns.len(), values.len()),
+            );
         }
         if let Some(column) = into.columns.iter().find(|column| matches!(column.role, Role::Headers | Role::Header(_)))
         {
-            return reject(name.position, format!("{} is a header column, which INSERT cannot write", column.name));
+            return error_at(name.position, format!("{} is a header column, which INSERT cannot write", column.name));
         }
         let (mut row, mut timestamp) = (vec![Value::Null; into.columns.len()], None);
         for (column, value) in columns.iter().zip(values) {
@@ -49,12 +52,12 @@ impl Catalog {
                 None if column.text == PSEUDO_COLUMNS[0] => {
                     timestamp = self.eval_constant_as(value, &Type::BigInt)?.as_i64()
                 }
-                None => return reject(column.position, format!("{} has no column {}", name.text, column.text)),
+                None => return error_at(column.position, format!("{} has no column {}", name.text, column.text)),
             }
         }
         let (keys, values) = row.split_at(into.keys());
         if into.is_table && keys.iter().any(Value::is_null) {
-            return reject(
+            return error_at(
                 name.position,
                 format!("cannot insert into table {}: the key is missing or NULL", name.text),
             );
@@ -62,8 +65,8 @@ impl Catalog {
         // A source lives as long as the node, so its subjects may have gained new schemas since the last insert.
         let write = |layout: &Layout, values| layout.with_columns(layout.columns.clone()).write(values);
         let key = if keys.iter().all(Value::is_null) { Ok(None) } else { write(&into.key, keys) };
-        let key = key.or_else(|reason| reject(name.position, reason))?;
-        let value = write(&into.value, values).or_else(|reason| reject(name.position, reason))?;
+        let key = key.or_else(|reason| error_at(name.position, reason))?;
+        let value = write(&into.value, values).or_else(|reason| error_at(name.position, reason))?;
         Ok(InsertedRecord { topic: into.topic.clone(), key, value, timestamp })
     }
 
@@ -79,7 +82,7 @@ impl Catalog {
                 let cast = fits.then(|| crate::cast::cast(&evaluated, &found.ty, to)).flatten();
                 match cast {
                     Some(cast) => cast,
-                    None => return reject(written.pos, format!("this value cannot be converted to {to}")),
+                    None => return error_at(written.pos, format!("this value cannot be converted to {to}")),
                 }
             }
             _ => compiler.compile_as(written, to)?.eval_constant(written.pos)?,

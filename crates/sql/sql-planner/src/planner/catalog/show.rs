@@ -2,7 +2,7 @@
 
 use super::{Catalog, ListingKind, StatementOutcome};
 use crate::ast::{Role, Statement};
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::functions;
 use crate::names::Name;
 use crate::source::{DeclaredColumn, Source};
@@ -46,7 +46,7 @@ impl Catalog {
             "VARIABLES" => pairs(ListingKind::Variables, vec!["Variable", "Value"], &self.variables),
             "FUNCTIONS" => {
                 let scalars = functions::ALL.iter().flat_map(|all| all.iter().map(|one| (one.name, one.description)));
-                let aggregates = crate::aggregates::ALL.iter().map(|one| (one.name, one.description));
+                let aggregates = crate::aggregates::ALL_AGGREGATES.iter().map(|one| (one.name, one.description));
                 let mut rows: Vec<Vec<String>> =
                     scalars.chain(aggregates).map(|(name, object_type)| vec![text(name), text(object_type)]).collect();
                 rows.sort();
@@ -56,7 +56,7 @@ impl Catalog {
                     rows,
                 })
             }
-            other => reject(
+            other => error_at(
                 object_type.position,
                 format!("SHOW {other} is not supported; use STREAMS, TABLES, QUERIES, TOPICS, FUNCTIONS or TYPES"),
             ),
@@ -66,7 +66,7 @@ impl Catalog {
     pub(super) fn describe(&self, name: &Name, is_function: bool) -> Result<StatementOutcome> {
         if is_function {
             let Some(function) = functions::find(&name.text) else {
-                return reject(name.position, format!("function {} does not exist", name.text));
+                return error_at(name.position, format!("function {} does not exist", name.text));
             };
             return Ok(StatementOutcome::Done(format!("{}: {}", function.usage(), function.description)));
         }
@@ -89,16 +89,16 @@ impl Catalog {
     /// Describes a query's topology without running it.
     pub(super) fn explain(&mut self, statement: Statement, text: &str) -> Result<StatementOutcome> {
         let (sources, types) = (self.sources.clone(), self.types.clone());
-        let explained = self.run(statement, text);
+        let explained = self.execute_parsed(statement, text);
         (self.sources, self.types) = (sources, types);
         let topology = match explained? {
             StatementOutcome::Persistent(query) => query.topology("explained"),
             StatementOutcome::Transient(transient) => transient.topology(),
-            _ => return reject(0, "only a query can be explained; use EXPLAIN SELECT .."),
+            _ => return error_at(0, "only a query can be explained; use EXPLAIN SELECT .."),
         };
         match topology {
             Ok(topology) => Ok(StatementOutcome::Done(topology.to_string())),
-            Err(invalid) => reject(0, invalid.to_string()),
+            Err(invalid) => error_at(0, invalid.to_string()),
         }
     }
 }

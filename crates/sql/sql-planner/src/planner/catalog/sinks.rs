@@ -4,7 +4,7 @@ use super::{Catalog, StatementOutcome};
 use crate::ast::{Create, Role, Select};
 use crate::cast::is_implicit_cast;
 use crate::compile::cast_to;
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::expr::Expr;
 use crate::formats::{Format, KeyOrValue};
 use crate::names::Name;
@@ -18,7 +18,7 @@ impl Catalog {
     /// Plans a persistent query, rejecting clauses that need a finite result.
     fn plan_persistent(&self, select: &Select) -> Result<Plan> {
         if select.limit.is_some() || !select.order_by.is_empty() {
-            return reject(
+            return error_at(
                 select.pos,
                 "ORDER BY and LIMIT are not allowed in a persistent query, whose output is unbounded",
             );
@@ -26,7 +26,7 @@ impl Catalog {
         let plan = self.plan(select, true)?;
         if plan.relation.has_stream_table_union() {
             let fix = "use UNION on only streams or only tables; GROUP BY turns a stream into a table";
-            return reject(select.pos, format!("a topic cannot hold both stream events and table rows; {fix}"));
+            return error_at(select.pos, format!("a topic cannot hold both stream events and table rows; {fix}"));
         }
         Ok(plan)
     }
@@ -37,24 +37,24 @@ impl Catalog {
         match (create.is_table, plan.is_table()) {
             (true, false) => {
                 let hint = "use CREATE STREAM, or add GROUP BY to produce a table";
-                return reject(
+                return error_at(
                     name.position,
                     format!("this query produces a stream of events, not table rows; {hint}"),
                 );
             }
             (false, true) => {
-                return reject(name.position, "this query produces a table, not a stream; use CREATE TABLE");
+                return error_at(name.position, "this query produces a table, not a stream; use CREATE TABLE");
             }
             _ => {}
         }
         let is_one_table = create.is_table && matches!(plan.relation.node, Node::Source(..));
         if is_one_table && plan.relation.window.is_some() && plan.group.is_none() {
-            return reject(
+            return error_at(
                 name.position,
                 "a windowed table can only be read; to process it further, use CREATE STREAM on its topic",
             );
         }
-        if self.keeps_existing(create)? {
+        if self.should_keep_existing(create)? {
             return Ok(StatementOutcome::Done(format!("{} already exists", name.text)));
         }
         let (created, plan, writer) = self.sink(create, select, plan)?;
@@ -84,7 +84,7 @@ impl Catalog {
         let is_value = |at: &usize| !key_indexes.contains(at);
         let values: Vec<usize> = (0..plan.columns.len()).filter(is_value).collect();
         if values.is_empty() {
-            return reject(
+            return error_at(
                 select.pos,
                 "the result has no value columns; select a non-key column, or AS_VALUE(..) of the key",
             );
@@ -96,7 +96,7 @@ impl Catalog {
             Some(Format::None) if key_indexes.is_empty() => Format::None,
             Some(format) if key_indexes.is_empty() && options.text("KEY_FORMAT").is_some() => {
                 let hint = "the result has no key; remove KEY_FORMAT";
-                return reject(
+                return error_at(
                     options.position_of("KEY_FORMAT"),
                     format!("key format {} is set, but {hint}", format.name()),
                 );
@@ -109,7 +109,7 @@ impl Catalog {
             (None, format) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
         };
         let topic = options.text("KAFKA_TOPIC").map_or_else(
-            || format!("{}{}", self.setting("ksql.output.topic.name.prefix").unwrap_or_default(), name.text),
+            || format!("{}{}", self.setting_value("ksql.output.topic.name.prefix").unwrap_or_default(), name.text),
             str::to_owned,
         );
         let (key, value) = defaults.layouts(&options, &topic, key_format, value_format, &columns)?;
@@ -139,39 +139,39 @@ impl Catalog {
     pub(super) fn insert_select(&mut self, name: &Name, select: &Select, text: &str) -> Result<StatementOutcome> {
         let into = self.writable(name)?;
         if into.is_table {
-            return reject(
+            return error_at(
                 name.position,
                 format!("{} is a table, which only one query can write; INSERT INTO requires a stream", name.text),
             );
         }
         if into.columns.iter().any(|column| matches!(column.role, Role::Headers | Role::Header(_))) {
-            return reject(name.position, format!("{} has header columns, which a query cannot write", name.text));
+            return error_at(name.position, format!("{} has header columns, which a query cannot write", name.text));
         }
         let mut plan = self.plan_persistent(select)?;
         if plan.is_table() {
-            return reject(select.pos, "this query produces a table, which cannot be inserted into a stream");
+            return error_at(select.pos, "this query produces a table, which cannot be inserted into a stream");
         }
         let key_indexes = plan.selected_keys(select.pos)?;
         let values: Vec<usize> = (0..plan.columns.len()).filter(|at| !key_indexes.contains(at)).collect();
         // Widen numbers to the stream's column types.
-        for (at, expected) in values.iter().zip(&into.columns[into.keys()..]) {
+        for (at, target) in values.iter().zip(&into.columns[into.keys()..]) {
             let value = &mut plan.columns[*at].value;
-            if value.ty.is_number() && is_implicit_cast(&value.ty, &expected.data_type) {
-                *value = cast_to(value.clone(), &expected.data_type);
+            if value.ty.is_number() && is_implicit_cast(&value.ty, &target.data_type) {
+                *value = cast_to(value.clone(), &target.data_type);
             }
         }
-        let created =
+        let selected =
             key_indexes.iter().chain(&values).map(|at| (&plan.columns[*at].name, &plan.columns[*at].value.ty));
-        let expected = into.columns.iter().map(|column| (&column.name, &column.data_type));
-        if key_indexes.len() != into.keys() || !created.clone().eq(expected) {
-            let created: Vec<String> = created.map(|(name, ty)| format!("{name} {ty}")).collect();
-            return reject(
+        let target = into.columns.iter().map(|column| (&column.name, &column.data_type));
+        if key_indexes.len() != into.keys() || !selected.clone().eq(target) {
+            let selected: Vec<String> = selected.map(|(name, ty)| format!("{name} {ty}")).collect();
+            return error_at(
                 select.pos,
                 format!(
                     "schema mismatch: {} has {}, but the query produces {}",
                     name.text,
                     into.schema(),
-                    created.join(", ")
+                    selected.join(", ")
                 ),
             );
         }

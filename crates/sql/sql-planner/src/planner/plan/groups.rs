@@ -4,8 +4,8 @@ use super::{GroupByStep, Plan, SelectList, empty_row, position_to_index, resolve
 use crate::aggregates::{self, AggregateCall};
 use crate::ast::{Emit, Expression, ExpressionKind as Written, Select};
 use crate::compile::{CallResolver, Compiler};
-use crate::error::{Result, SqlError, reject};
-use crate::expr::{Comparison, Expr, ExprKind};
+use crate::error::{Result, SqlError, error_at};
+use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::formats::{Format, Layout};
 use crate::planner::relation::{Relation, SourceResolver};
 use crate::source::PSEUDO_COLUMNS;
@@ -43,12 +43,12 @@ impl Plan {
         let mut row = empty_row(2);
         row.extend(group.aggregates.iter().map(|call| call.result(&call.start())));
         let passes = group.having.as_ref().is_none_or(|having| having.is_true(&row));
-        passes.then(|| self.evaluated.iter().map(|column| column.value(&row)).collect())
+        passes.then(|| self.output_exprs.iter().map(|column| column.value(&row)).collect())
     }
 }
 
 /// Compiles expressions over groups, which can refer to grouping columns, aggregates and window bounds.
-struct Grouping<'a> {
+struct GroupCompiler<'a> {
     group_exprs: &'a [Expr],
     aggregates: Vec<AggregateCall>,
     sources: &'a dyn SourceResolver,
@@ -56,9 +56,9 @@ struct Grouping<'a> {
     is_table: bool,
 }
 
-impl Grouping<'_> {
+impl GroupCompiler<'_> {
     /// Returns the number of key and window columns. They precede the aggregates, which are numbered as they are found.
-    fn aggregate_offset(&self) -> usize {
+    fn first_aggregate_index(&self) -> usize {
         self.group_exprs.len() + 2
     }
 
@@ -70,14 +70,14 @@ impl Grouping<'_> {
         arguments: &[Expression],
     ) -> Result<Expr> {
         let Some(aggregate) = aggregates::find(name) else {
-            return reject(written.pos, "this is not an aggregate function");
+            return error_at(written.pos, "this is not an aggregate function");
         };
         if self.is_table && !aggregate.can_retract {
             let hint = "the aggregate cannot retract an updated row";
-            return reject(written.pos, format!("{name} requires a stream, not a table: {hint}"));
+            return error_at(written.pos, format!("{name} requires a stream, not a table: {hint}"));
         }
         if arguments.iter().any(has_aggregate) {
-            return reject(written.pos, format!("the arguments of {name} cannot contain an aggregate"));
+            return error_at(written.pos, format!("the arguments of {name} cannot contain an aggregate"));
         }
         let arguments = arguments.iter().map(|argument| compiler.compile(argument)).collect::<Result<Vec<_>>>()?;
         let call = AggregateCall::new(written.pos, aggregate, arguments, |name| self.sources.limit(name))?;
@@ -85,14 +85,14 @@ impl Grouping<'_> {
     }
 }
 
-impl Grouping<'_> {
+impl GroupCompiler<'_> {
     /// Adds a condition that excludes empty groups. A group whose rows have all moved stays in the table but must not
     /// appear in query results.
     fn exclude_empty_groups(&mut self, at: usize, having: Option<Expr>) -> Result<Expr> {
         let count = AggregateCall::new(at, aggregates::COUNT, Vec::new(), |_| None)?;
         let count = self.add(count);
         let none = Expr::literal(Value::BigInt(0), Type::BigInt);
-        let kind = ExprKind::Compare(Comparison::Greater, Box::new(count), Box::new(none));
+        let kind = ExprKind::Compare(ComparisonOp::Greater, Box::new(count), Box::new(none));
         let has_rows = Expr { kind, ty: Type::Boolean };
         Ok(match having {
             Some(having) => Expr { kind: ExprKind::And(Box::new(has_rows), Box::new(having)), ty: Type::Boolean },
@@ -107,18 +107,18 @@ impl Grouping<'_> {
         if known.is_none() {
             self.aggregates.push(call);
         }
-        Expr::column(self.aggregate_offset() + at, ty)
+        Expr::column(self.first_aggregate_index() + at, ty)
     }
 }
 
-impl CallResolver for Grouping<'_> {
+impl CallResolver for GroupCompiler<'_> {
     fn resolve_call(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>> {
         if let Written::Call { name, arguments, .. } = &written.kind {
             if aggregates::find(name).is_some() {
                 return self.compile_aggregate(compiler, written, name, arguments).map(Some);
             }
             if crate::functions::find(name).is_some_and(|function| function.is_table_function) {
-                return reject(
+                return error_at(
                     written.pos,
                     format!("table function {name} cannot be applied to groups; use a separate query"),
                 );
@@ -145,7 +145,7 @@ impl CallResolver for Grouping<'_> {
             return Ok(Some(Expr::column(self.group_exprs.len() + at, Type::BigInt)));
         }
         compiler.compile(written)?;
-        reject(
+        error_at(
             written.pos,
             format!("{name} can differ within a group; add it to GROUP BY, or use LATEST_BY_OFFSET({name})"),
         )
@@ -166,11 +166,11 @@ fn compile_group_by(
     for one in select.group_by.iter().chain(all) {
         let one = resolve_column_position(items, one, is_persistent)?;
         if has_aggregate(one) {
-            return reject(one.pos, "aggregate functions are not allowed in GROUP BY");
+            return error_at(one.pos, "aggregate functions are not allowed in GROUP BY");
         }
         let found = Compiler::new(&relation.columns, sources.types(), sources.clock()).compile(one)?;
         if by.contains(&found) {
-            return reject(one.pos, "duplicate grouping expression");
+            return error_at(one.pos, "duplicate grouping expression");
         }
         by.push(found);
     }
@@ -220,21 +220,22 @@ pub(super) fn plan_grouped(
     is_persistent: bool,
 ) -> Result<Plan> {
     if let Some(one) = select.partition_by.first() {
-        return reject(one.pos, "PARTITION BY is not allowed here: the grouping columns are the key; remove it");
+        return error_at(one.pos, "PARTITION BY is not allowed here: the grouping columns are the key; remove it");
     }
     let group_exprs = compile_group_by(sources, select, &relation, &items, is_persistent)?;
     if group_exprs.is_empty() && is_persistent {
-        return reject(select.pos, "this aggregation requires GROUP BY, for example: .. GROUP BY customer");
+        return error_at(select.pos, "this aggregation requires GROUP BY, for example: .. GROUP BY customer");
     }
     let emits_final = select.emit == Some(Emit::Final);
     if emits_final && select.window.is_none() {
-        return reject(select.pos, "EMIT FINAL requires a window, for example WINDOW TUMBLING (SIZE 1 HOUR)");
+        return error_at(select.pos, "EMIT FINAL requires a window, for example WINDOW TUMBLING (SIZE 1 HOUR)");
     }
     let (has_window, is_table) = (select.window.is_some(), relation.is_table);
     if has_window && is_table {
-        return Err(SqlError::streams_only_error(select.pos, "WINDOW"));
+        return Err(SqlError::stream_only(select.pos, "WINDOW"));
     }
-    let mut grouping = Grouping { group_exprs: &group_exprs, aggregates: Vec::new(), sources, has_window, is_table };
+    let mut grouping =
+        GroupCompiler { group_exprs: &group_exprs, aggregates: Vec::new(), sources, has_window, is_table };
     let columns = items.compile(&relation.columns, &mut grouping, is_persistent)?;
     let mut over_groups = |written: &Expression, is_condition: bool| {
         let mut compiler = Compiler::new(&relation.columns, sources.types(), sources.clock());
@@ -253,19 +254,20 @@ pub(super) fn plan_grouped(
     };
     let aggregates = std::mem::take(&mut grouping.aggregates);
     if aggregates.is_empty() && is_persistent {
-        return reject(
+        return error_at(
             select.pos,
             "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY",
         );
     }
     let keeps_nulls = select.distinct && select.group_by.is_empty();
-    let is_keyed = !keeps_nulls && is_keyed_by(&relation, &group_exprs);
+    let is_keyed_by_group = !keeps_nulls && is_keyed_by(&relation, &group_exprs);
     let keys = group_exprs.iter().enumerate().map(|(at, one)| vec![Expr::column(at, one.ty.clone())]).collect();
     let format = if keeps_nulls { Format::Json } else { relation.key.format };
     let (key, window) = (group_key_layout(select.pos, format, &group_exprs)?, select.window.clone());
-    let group = GroupByStep { group_exprs, is_keyed, keeps_nulls, key, aggregates, window, emits_final, having };
+    let group =
+        GroupByStep { group_exprs, is_keyed_by_group, keeps_nulls, key, aggregates, window, emits_final, having };
     let limit = select.limit;
-    let (rows, evaluated, skipped_records) = (Vec::new(), Vec::new(), Default::default());
+    let (rows, output_exprs, skipped_records) = (Vec::new(), Vec::new(), Default::default());
     Ok(Plan {
         relation,
         filter,
@@ -276,7 +278,7 @@ pub(super) fn plan_grouped(
         keys,
         order_by,
         limit,
-        evaluated,
+        output_exprs,
         skipped_records,
     })
 }

@@ -1,10 +1,10 @@
 //! Analyzes the `ON` conditions of a join.
 
 use super::{Relation, SourceResolver};
-use crate::ast::{Binary, Expression, ExpressionKind as Written};
+use crate::ast::{BinaryOp, Expression, ExpressionKind as Written};
 use crate::compile::{Column, Compiler};
-use crate::error::{Result, SqlError, reject};
-use crate::expr::{Comparison, Expr, ExprKind};
+use crate::error::{Result, SqlError, error_at};
+use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::types::Type;
 
 /// The conjuncts of an `ON` clause.
@@ -51,7 +51,7 @@ impl<'a> JoinConditions<'a> {
     }
 
     fn add(&mut self, on: &Expression) -> Result<()> {
-        if let Written::Binary(Binary::And, a, b) = &on.kind {
+        if let Written::Binary(BinaryOp::And, a, b) = &on.kind {
             self.add(a)?;
             return self.add(b);
         }
@@ -68,20 +68,20 @@ impl<'a> JoinConditions<'a> {
 
     /// Compiles the two operands of `=`, each over its own side's row.
     fn compile_equi_pair(&self, on: &Expression) -> Result<[Expr; 2]> {
-        let Written::Binary(Binary::Equal, a, b) = &on.kind else {
-            return reject(on.pos, "a join requires an equality condition, such as ON a.x = b.y");
+        let Written::Binary(BinaryOp::Equal, a, b) = &on.kind else {
+            return error_at(on.pos, "a join requires an equality condition, such as ON a.x = b.y");
         };
         let (a, b) = match (self.side_of(a)?, self.side_of(b)?) {
             (0, 1) => (a, b),
             (1, 0) => (b, a),
             (side, _) => {
                 let name = if side == 0 { &self.right[0].table } else { &self.left[0].table };
-                return reject(on.pos, format!("both sides of = refer to the same source; one must refer to {name}"));
+                return error_at(on.pos, format!("both sides of = refer to the same source; one must refer to {name}"));
             }
         };
         let (left, right) = (self.compiler(self.left).compile(a)?, self.compiler(self.right).compile(b)?);
         let Some(common) = left.ty.common_supertype(&right.ty).filter(|common| *common != Type::Null) else {
-            return reject(on.pos, format!("cannot compare {} with {}; CAST one of them", left.ty, right.ty));
+            return error_at(on.pos, format!("cannot compare {} with {}; CAST one of them", left.ty, right.ty));
         };
         let to = |side: Expr| match side.ty == common {
             true => side,
@@ -101,9 +101,9 @@ impl<'a> JoinConditions<'a> {
             (true, false) => Ok(0),
             (false, true) => Ok(1),
             (false, false) => {
-                reject(written.pos, "this side of the join condition is constant; it must refer to a column")
+                error_at(written.pos, "this side of the join condition is constant; it must refer to a column")
             }
-            _ => reject(written.pos, "each side of = must refer to one source, but this side uses columns of two"),
+            _ => error_at(written.pos, "each side of = must refer to one source, but this side uses columns of two"),
         }
     }
 
@@ -122,7 +122,7 @@ impl<'a> JoinConditions<'a> {
         let Some(found) = found.filter(|found| !found.is_empty()) else { return };
         let width = self.left.len();
         let equal = |[left, right]: [Expr; 2]| Expr {
-            kind: ExprKind::Compare(Comparison::Equal, Box::new(left), Box::new(right.with_shifted_columns(width))),
+            kind: ExprKind::Compare(ComparisonOp::Equal, Box::new(left), Box::new(right.with_shifted_columns(width))),
             ty: Type::Boolean,
         };
         self.residual.extend(more.into_iter().map(equal));

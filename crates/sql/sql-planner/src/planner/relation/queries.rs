@@ -4,7 +4,7 @@ use super::{Node, Relation, SourceResolver};
 use crate::ast::{FromClause, Select};
 use crate::cast::is_implicit_cast;
 use crate::compile::{Column, ColumnRole};
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::expr::{Expr, ExprKind};
 use crate::formats::{Format, Layout};
 use crate::names::Name;
@@ -30,8 +30,8 @@ impl Relation {
         }
         let first = &plans[0];
         let shows = |equal: &Vec<Expr>| {
-            let matches = first.columns.iter().enumerate().filter(|(_, column)| equal.contains(&column.value));
-            matches.map(|(at, column)| Expr::column(at, column.value.ty.clone())).collect::<Vec<Expr>>()
+            let matching = first.columns.iter().enumerate().filter(|(_, column)| equal.contains(&column.value));
+            matching.map(|(at, column)| Expr::column(at, column.value.ty.clone())).collect::<Vec<Expr>>()
         };
         let (mut keys, mut key, mut window): (Vec<Vec<Expr>>, Layout, _) =
             (first.keys.iter().map(shows).collect(), first.result_key().clone(), first.windowing());
@@ -91,13 +91,13 @@ impl Relation {
 /// Rejects clauses that are allowed only in the outermost query.
 fn check(select: &Select) -> Result<()> {
     if let Some((by, _)) = select.order_by.first() {
-        return reject(by.pos, "ORDER BY applies only to the final result; move it to the end");
+        return error_at(by.pos, "ORDER BY applies only to the final result; move it to the end");
     }
     if select.limit.is_some() || !select.partition_by.is_empty() {
-        return reject(select.pos, "LIMIT and PARTITION BY apply only to the final result; move them to the end");
+        return error_at(select.pos, "LIMIT and PARTITION BY apply only to the final result; move them to the end");
     }
     if select.emit.is_some() {
-        return reject(select.pos, "EMIT applies only to the final result; move it to the end");
+        return error_at(select.pos, "EMIT applies only to the final result; move it to the end");
     }
     Ok(())
 }
@@ -105,7 +105,7 @@ fn check(select: &Select) -> Result<()> {
 /// Casts the columns of a query to the types of the first query in its union.
 fn cast_union_columns(at: usize, first: &[ResultColumn], other: &[ResultColumn]) -> Result<Vec<ResultColumn>> {
     if first.len() != other.len() {
-        return reject(
+        return error_at(
             at,
             format!("this query has {} columns, but the preceding query has {}", other.len(), first.len()),
         );
@@ -113,7 +113,7 @@ fn cast_union_columns(at: usize, first: &[ResultColumn], other: &[ResultColumn])
     let to = |(first, other): (&ResultColumn, &ResultColumn)| {
         let ty = &first.value.ty;
         if !is_implicit_cast(&other.value.ty, ty) {
-            return reject(
+            return error_at(
                 other.pos,
                 format!("this column is {}, but {ty} in the preceding query; add a CAST", other.value.ty),
             );

@@ -8,7 +8,7 @@
 use super::{Node, Relation, SourceResolver};
 use crate::ast::{Expression, ExpressionKind as Written, FromClause, Select};
 use crate::compile::{Column, ColumnRole, Compiler, cast_to};
-use crate::error::{Result, reject};
+use crate::error::{Result, error_at};
 use crate::expr::Expr;
 use crate::formats::{Format, Layout};
 use crate::names::Name;
@@ -57,7 +57,7 @@ impl Relation {
                 count += 1;
                 if count > MAX_SUBQUERIES {
                     let fix = "CREATE a stream or table for a part of it";
-                    return reject(
+                    return error_at(
                         found.pos,
                         format!("a continuous SELECT can have at most {MAX_SUBQUERIES} subqueries; {fix}"),
                     );
@@ -118,14 +118,14 @@ fn inner(sources: &dyn SourceResolver, position: usize, select: &Select) -> Resu
     let inner = Relation::from_queries(sources, &from, false)?;
     match inner.columns.len() {
         1 => Ok(inner),
-        count => reject(position, format!("the subquery returns {count} columns; expected one")),
+        count => error_at(position, format!("the subquery returns {count} columns; expected one")),
     }
 }
 
 fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLookup> {
     let item = Expr::column(0, inner.columns[0].sql_type.clone());
     let Some(common) = value.ty.common_supertype(&item.ty) else {
-        return reject(at, format!("this value is {} but must be {}; add a CAST", item.ty, value.ty));
+        return error_at(at, format!("this value is {} but must be {}; add a CAST", item.ty, value.ty));
     };
     let value = cast_to(value, &common);
     let is_key = inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
@@ -149,7 +149,7 @@ fn plan_scalar_lookup(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
         Some(key) => Ok(SubqueryLookup::Scalar { key, default: Value::Null }),
         None => {
             let fix = "select an aggregate without GROUP BY, or specify a table's full key in WHERE";
-            reject(at, format!("this subquery may return several rows, but a single value is required; {fix}"))
+            error_at(at, format!("this subquery may return several rows, but a single value is required; {fix}"))
         }
     }
 }

@@ -57,10 +57,10 @@ mod tests {
         let dir = TempDir::new("removal");
         let path = dir.join("large");
         std::fs::write(&path, vec![7; 3 * STEP_BYTES as usize + 1]).unwrap();
-        let held = open_if_large(&path).expect("the file should count as large");
+        let file = open_if_large(&path).expect("the file should count as large");
         remove_file(&path).unwrap();
         assert!(!path.exists());
-        assert_eq!((held.metadata().unwrap().len(), held.metadata().unwrap().blocks()), (0, 0));
+        assert_eq!((file.metadata().unwrap().len(), file.metadata().unwrap().blocks()), (0, 0));
     }
 
     #[test]

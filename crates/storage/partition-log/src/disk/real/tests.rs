@@ -44,7 +44,7 @@ fn drop_behind_evicts_ranges_that_end_within_a_folio() {
 }
 
 #[test]
-fn watched_file_system_is_synced_via_original_descriptor() {
+fn tracked_file_system_is_synced_via_original_descriptor() {
     let scratch = TempDir::new("watched");
     let (disk, dir, moved) = (RealDisk::new(), scratch.join("dir"), scratch.join("moved"));
     disk.create_dir(&dir).unwrap();

@@ -118,7 +118,7 @@ fn low_priority_commit_writes_back_in_slices_and_fails_if_any_does() {
 
 /// Regression test: the sync wrote those bytes in one piece, which delayed other syncs.
 #[test]
-fn bytes_appended_after_ticket_are_also_written_back_in_slices() {
+fn bytes_appended_after_prepare_sync_are_also_written_back_in_slices() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();

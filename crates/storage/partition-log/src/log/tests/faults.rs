@@ -235,9 +235,9 @@ fn large_batch_is_found_by_its_index_entry_unless_corrupt() {
         assert_eq!(first, offset / 2 * 2);
     };
     find(&mut log, 5);
-    let reads = disk.reads();
+    let reads = disk.read_count();
     (6..22).for_each(|offset| find(&mut log, offset));
-    assert_eq!(disk.reads() - reads, 2 * 16, "the preceding batch should not be read");
+    assert_eq!(disk.read_count() - reads, 2 * 16, "the preceding batch should not be read");
     sync(&disk, &mut log);
     log.close().unwrap();
     drop(log);
@@ -281,7 +281,7 @@ fn fuzz_truncation_does_not_trust_corrupt_index() {
 
 #[test]
 fn topic_id_file_is_written_atomically() {
-    let (mut intact, mut none) = (0, 0);
+    let (mut intact_count, mut none) = (0, 0);
     for seed in 0..60 {
         let disk = FaultyMemDisk::new(seed);
         let mut log = new_log(&disk);
@@ -293,11 +293,11 @@ fn topic_id_file_is_written_atomically() {
         let Some(after) = disk.take_crashed_disk() else { continue };
         let (log, _) = reopen(&after, false, Offset::ZERO).unwrap();
         match log.read_topic_id().expect("the topic ID file should not be torn") {
-            Some(id) => intact += u32::from(id == types::Uuid(7)),
+            Some(id) => intact_count += u32::from(id == types::Uuid(7)),
             None => none += 1,
         }
     }
-    assert!(intact > 0 && none > 0, "{intact} {none}");
+    assert!(intact_count > 0 && none > 0, "{intact_count} {none}");
 }
 
 #[test]
@@ -428,7 +428,7 @@ fn idle_log_holds_no_open_files_after_recovery_or_during_flush() {
 }
 
 /// Creates a closed log with offsets 0 to 6 whose second segment (2 to 3) is emptied, and returns its end offset.
-fn with_an_emptied_segment(disk: &FaultyMemDisk) -> Offset {
+fn create_log_with_emptied_segment(disk: &FaultyMemDisk) -> Offset {
     let mut log = new_log(disk);
     for _ in 0..3 {
         append(&mut log, 2, 20);
@@ -445,7 +445,7 @@ fn with_an_emptied_segment(disk: &FaultyMemDisk) -> Offset {
 #[test]
 fn fuzz_only_compaction_may_leave_segment_empty() {
     let disk = FaultyMemDisk::new(1);
-    let end = with_an_emptied_segment(&disk);
+    let end = create_log_with_emptied_segment(&disk);
     let open = |compact: bool| {
         let closed = LogOptions { recovery_point: end, ..options(true) };
         let config = Arc::new(LogConfig { compact, ..LogConfig::clone(&closed.config) });
@@ -465,7 +465,7 @@ fn fuzz_only_compaction_may_leave_segment_empty() {
 fn segment_emptied_by_compaction_stays_valid_after_policy_change() {
     let read = |first_dirty_offset: i64, clean: bool, recovery_point: i64| {
         let disk = FaultyMemDisk::new(1);
-        with_an_emptied_segment(&disk);
+        create_log_with_emptied_segment(&disk);
         let (recovery_point, first_dirty_offset) = (Offset(recovery_point), Offset(first_dirty_offset));
         let found = LogOptions { recovery_point, first_dirty_offset, ..options(clean) };
         let (mut log, _) = Log::open(Arc::new(disk), found)?;

@@ -36,7 +36,7 @@ fn replicated_batches_are_written_across_rolls_up_to_invalid_one() {
 }
 
 #[test]
-fn no_sync_ticket_after_failed_follower_append() {
+fn no_pending_sync_after_failed_follower_append() {
     for calls in 0.. {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);

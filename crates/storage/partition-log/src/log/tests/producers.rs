@@ -59,14 +59,14 @@ fn dedup_window_is_restored_only_from_current_producer_epoch() {
         send(&mut log, 7, 0, i * 2).unwrap();
     }
     send(&mut log, 7, 1, 0).unwrap();
-    let retained = send(&mut log, 7, 1, 2).unwrap();
+    let retried = send(&mut log, 7, 1, 2).unwrap();
     let mut log = restart_cleanly(&disk, log);
     assert!(
         matches!(send(&mut log, 7, 1, 4 + 2), Err(AppendError::Producer(_))),
         "a sequence gap should still be rejected"
     );
     assert_eq!(send(&mut log, 7, 1, 0).unwrap().first_offset, Offset(6));
-    assert_eq!(send(&mut log, 7, 1, 2).unwrap().first_offset, retained.first_offset);
+    assert_eq!(send(&mut log, 7, 1, 2).unwrap().first_offset, retried.first_offset);
     assert!(matches!(send(&mut log, 7, 0, 6), Err(AppendError::Producer(_))), "the old epoch should still be fenced");
     let entry = log.producers().iter().next().unwrap().1;
     assert_eq!(entry.batches.len(), 2);
@@ -142,7 +142,7 @@ fn recovery_removes_every_torn_snapshot() {
 }
 
 /// Creates an unflushed log in which producer 7 has a batch in the first of three segments.
-fn with_an_early_batch(disk: &FaultyMemDisk) -> Log {
+fn log_with_early_batch(disk: &FaultyMemDisk) -> Log {
     let mut log = new_log(disk);
     send(&mut log, 7, 0, 0).unwrap();
     for sequence in (0..).step_by(2) {
@@ -171,7 +171,7 @@ fn dedups_after_segment_deletion(disk: &FaultyMemDisk, mut log: Log) -> bool {
 fn i12_producer_of_deleted_segment_survives_power_loss() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
-        assert!(dedups_after_segment_deletion(&disk, with_an_early_batch(&disk)), "seed {seed}");
+        assert!(dedups_after_segment_deletion(&disk, log_with_early_batch(&disk)), "seed {seed}");
     }
 }
 
@@ -180,7 +180,7 @@ fn i12_producer_of_deleted_segment_survives_power_loss() {
 fn i12_producer_survives_segment_deletion_after_recovery() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
-        drop(with_an_early_batch(&disk));
+        drop(log_with_early_batch(&disk));
         let disk = disk.crash();
         let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
         assert!(dedups_after_segment_deletion(&disk, log), "seed {seed}");

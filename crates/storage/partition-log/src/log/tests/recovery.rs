@@ -233,19 +233,22 @@ fn recovery_from_recovery_point_equals_full_recovery() {
             }
         }
         drop(log);
-        let (full, part) = (copy_disk(&disk), copy_disk(&disk));
-        let (mut from_start, all) = reopen(&full, false, Offset::ZERO).unwrap();
+        let (full_disk, part) = (copy_disk(&disk), copy_disk(&disk));
+        let (mut from_start, all) = reopen(&full_disk, false, Offset::ZERO).unwrap();
         let (mut from_point, some) = reopen(&part, false, point).unwrap();
-        assert!(full_log_state(&part, &mut from_point) == full_log_state(&full, &mut from_start), "seed {seed}");
+        assert!(full_log_state(&part, &mut from_point) == full_log_state(&full_disk, &mut from_start), "seed {seed}");
         resumed += u32::from(some.scanned_bytes < all.scanned_bytes);
         spared += all.scanned_bytes - some.scanned_bytes;
         // Both logs also behave the same afterward.
-        for (disk, log) in [(&full, &mut from_start), (&part, &mut from_point)] {
+        for (disk, log) in [(&full_disk, &mut from_start), (&part, &mut from_point)] {
             (0..20).for_each(|i| send(log, 9, i * 2, 1_200, false));
             log.flush().unwrap();
             assert!(disk.operations() > 0);
         }
-        assert!(full_log_state(&part, &mut from_point) == full_log_state(&full, &mut from_start), "seed {seed}, later");
+        assert!(
+            full_log_state(&part, &mut from_point) == full_log_state(&full_disk, &mut from_start),
+            "seed {seed}, later"
+        );
     }
     assert!(resumed > 150 && spared > 100_000, "{resumed} runs resumed the scan and skipped {spared} bytes");
 }
@@ -355,9 +358,9 @@ fn clean_start_reads_batches_after_last_index_entry_in_one_read() {
         }
         sync(&disk, &mut log);
         log.close().unwrap();
-        let before = disk.reads();
+        let before = disk.read_count();
         assert_eq!(reopen(&disk, true, Offset(batches)).unwrap().0.log_end(), Offset(batches));
-        disk.reads() - before
+        disk.read_count() - before
     };
     assert_eq!(reads_with(30), reads_with(1));
 }

@@ -14,7 +14,7 @@ enum SwapStep {
     AllRenamedToSwap,
     FirstSourceDeleted,
     AllSourcesDeleted,
-    LogIsInPlace,
+    LogRenamedToFinal,
 }
 
 const STEPS: [SwapStep; 6] = [
@@ -23,7 +23,7 @@ const STEPS: [SwapStep; 6] = [
     SwapStep::AllRenamedToSwap,
     SwapStep::FirstSourceDeleted,
     SwapStep::AllSourcesDeleted,
-    SwapStep::LogIsInPlace,
+    SwapStep::LogRenamedToFinal,
 ];
 
 fn file(base: i64, suffix: &str) -> PathBuf {
@@ -83,7 +83,7 @@ fn interrupt_swap_at(disk: &FaultyMemDisk, step: SwapStep) -> (usize, Offset) {
     if is_past(SwapStep::AllSourcesDeleted) {
         deletes(second);
     }
-    if is_past(SwapStep::LogIsInPlace) {
+    if is_past(SwapStep::LogRenamedToFinal) {
         rename(disk, 0, "log.swap", "log");
     }
     disk.sync_filesystem(Path::new("/d")).unwrap();

@@ -29,7 +29,7 @@ fn max_decompressed_message_bytes_bounds_one_record_not_the_batch() {
 }
 
 #[test]
-fn only_data_appended_by_this_process_is_recent() {
+fn only_data_appended_by_this_process_is_assumed_cached() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..2 {
@@ -133,8 +133,8 @@ fn timestamp_lookup_skips_deleted_batches() {
     log.reconfigure(LogConfig { segment_bytes: 1 << 20, ..log.config().clone() });
     (0..500).for_each(|time| append_with_timestamps(&mut log, &[1_000 + time]));
     log.delete_records(Offset(490), log.log_end()).unwrap();
-    let before = disk.reads();
+    let before = disk.read_count();
     assert_eq!(log.offset_for_timestamp(Timestamp(0)).unwrap().unwrap().offset, Offset(490));
-    let reads = disk.reads() - before;
+    let reads = disk.read_count() - before;
     assert!(reads < 20, "{reads} reads");
 }

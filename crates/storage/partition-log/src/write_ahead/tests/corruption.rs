@@ -16,7 +16,7 @@ fn path() -> PathBuf {
 fn run_commits(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [crate::Log], count: usize) {
     for _ in 0..count {
         append(logs, 10);
-        assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), Committed::WriteAhead);
+        assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), Committed::WalSynced);
     }
 }
 

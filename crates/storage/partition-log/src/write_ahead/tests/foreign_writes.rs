@@ -57,7 +57,7 @@ fn append_without_wal(disk: &FaultyMemDisk, at: usize, records: i64, rolls: bool
 
 #[test]
 fn records_of_another_program_are_not_overwritten() {
-    let (mut retained, mut lost) = (0, 0);
+    let (mut skipped, mut lost) = (0, 0);
     for seed in 0..60 {
         for rolls in [false, true] {
             let disk = crashed_disk_with_wal(seed);
@@ -78,13 +78,13 @@ fn records_of_another_program_are_not_overwritten() {
             let has_stale_file = disk.read(&Path::new("/d").join(STALE_WAL_FILE)).unwrap().is_some();
             assert_eq!(has_stale_file, !replayed.skipped_segments.is_empty());
             assert_eq!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap(), None);
-            retained += replayed.skipped_segments.len();
+            skipped += replayed.skipped_segments.len();
             // Negative control: an unchecked replay overwrites the other program's records.
             super::super::replay::replay_inner(&control, Path::new("/d"), false).unwrap();
             lost += (0..LOGS).filter(|at| values(&mut open(&control, *at)) != theirs[*at]).count();
         }
     }
-    assert!(retained > 50 && lost > 50, "{retained} {lost}");
+    assert!(skipped > 50 && lost > 50, "{skipped} {lost}");
 }
 
 #[test]

@@ -90,7 +90,7 @@ struct ModelPartition {
 struct ModelRun {
     disk: FaultyMemDisk,
     disabled: DisabledMechanism,
-    write_ahead: Arc<WriteAheadLog>,
+    wal: Arc<WriteAheadLog>,
     /// A dummy write-ahead file that receives truncations when they must not be recorded.
     dummy_wal: Arc<WriteAheadLog>,
     logs: Vec<ModelPartition>,
@@ -106,17 +106,10 @@ impl ModelRun {
         disk.create_dir(Path::new(ROOT)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
         let mut rng = SeededRng::new(seed);
-        let write_ahead = new_write_ahead(&disk, disabled, &mut rng);
-        let mut run = ModelRun {
-            dummy_wal: Arc::clone(&write_ahead),
-            disk,
-            disabled,
-            write_ahead,
-            logs: Vec::new(),
-            rng,
-            next_value: 0,
-        };
-        run.dummy_wal = new_write_ahead(&run.disk, disabled, &mut run.rng);
+        let wal = new_wal(&disk, disabled, &mut rng);
+        let mut run =
+            ModelRun { dummy_wal: Arc::clone(&wal), disk, disabled, wal, logs: Vec::new(), rng, next_value: 0 };
+        run.dummy_wal = new_wal(&run.disk, disabled, &mut run.rng);
         for at in 0..LOGS {
             let (dir_name, id) = (format!("t-{at}"), Uuid::random(&mut run.rng));
             run.logs.push(ModelPartition {
@@ -144,8 +137,7 @@ impl ModelRun {
     }
 
     fn attach_wal(&self, log: &mut Log, id: Uuid) {
-        let wal =
-            if self.disabled == DisabledMechanism::NoTruncationRecords { &self.dummy_wal } else { &self.write_ahead };
+        let wal = if self.disabled == DisabledMechanism::NoTruncationRecords { &self.dummy_wal } else { &self.wal };
         log.attach_wal(Arc::clone(wal), id);
     }
 
@@ -181,9 +173,9 @@ impl ModelRun {
         }
         // The log directory counts as busy from its fourth round on, after which rounds with few segments also use the
         // write-ahead file.
-        (0..4).for_each(|_| self.write_ahead.on_commit_start(types::Monotonic::default()));
+        (0..4).for_each(|_| self.wal.on_commit_start(types::Monotonic::default()));
         let disk = self.faulty_disk();
-        commit(disk.as_ref(), Path::new(ROOT), Some(&self.write_ahead), &tickets).unwrap();
+        commit(disk.as_ref(), Path::new(ROOT), Some(&self.wal), &tickets).unwrap();
         for known in &mut self.logs {
             known.acked_count = known.values.len();
         }
@@ -191,9 +183,9 @@ impl ModelRun {
 
     fn retire(&mut self) {
         if self.disabled == DisabledMechanism::NoRetire {
-            self.write_ahead.assume_segments_synced();
+            self.wal.assume_segments_synced();
         }
-        self.write_ahead.retire_area().unwrap();
+        self.wal.retire_area().unwrap();
     }
 
     fn flush(&mut self, closes: bool) {
@@ -265,7 +257,7 @@ impl ModelRun {
     fn restart(&mut self) {
         self.commit_all();
         self.flush(true);
-        self.write_ahead.remove().unwrap();
+        self.wal.remove().unwrap();
         assert!(self.disk.read(&Path::new(ROOT).join(WRITE_AHEAD_FILE)).unwrap().is_none());
         for at in 0..LOGS {
             let (disk, id, point) = (self.faulty_disk(), self.logs[at].id, self.log(at).recovery_point());
@@ -293,7 +285,7 @@ impl ModelRun {
                 _ => break,
             }
         }
-        self.write_ahead = new_write_ahead(&self.disk, self.disabled, &mut self.rng);
+        self.wal = new_wal(&self.disk, self.disabled, &mut self.rng);
         (0..LOGS).try_for_each(|at| self.check_recovered(at))
     }
 
@@ -398,7 +390,7 @@ impl ModelRun {
     }
 }
 
-fn new_write_ahead(disk: &FaultyMemDisk, disabled: DisabledMechanism, rng: &mut SeededRng) -> Arc<WriteAheadLog> {
+fn new_wal(disk: &FaultyMemDisk, disabled: DisabledMechanism, rng: &mut SeededRng) -> Arc<WriteAheadLog> {
     let disk = Arc::new(SyncSkippingDisk { inner: disk.clone(), disabled });
     Arc::new(WriteAheadLog::with_area_bytes(disk, Path::new(ROOT), rng, 128 << 10))
 }
@@ -422,7 +414,7 @@ proptest! {
 }
 
 /// Returns whether any of a few thousand random runs detects the defect.
-fn is_caught(broken: DisabledMechanism) -> bool {
+fn is_defect_detected(broken: DisabledMechanism) -> bool {
     (0..3_000).any(|seed| {
         let mut rng = SeededRng::new(seed);
         let steps: Vec<_> = (0..60).map(|_| (rng.next_u64() as u8, rng.next_u64() as u16)).collect();
@@ -438,7 +430,7 @@ fn negative_controls_are_caught() {
         DisabledMechanism::NoRetire,
         DisabledMechanism::NoTruncationRecords,
     ] {
-        assert!(is_caught(broken), "the model test does not detect {broken:?}");
+        assert!(is_defect_detected(broken), "the model test does not detect {broken:?}");
     }
 }
 

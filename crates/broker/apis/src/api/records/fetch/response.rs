@@ -153,7 +153,7 @@ fn partition_data(
         }
         Some(slice) => {
             let (position, len) = (slice.position, slice.len);
-            let file = Arc::new(SegmentFile { file: slice.file, cached_from: slice.cached_from_position });
+            let file = Arc::new(SegmentFile { file: slice.file, cached_from_position: slice.cached_from_position });
             files.push(FileRange { file, position, len });
             Records::Spliced(len)
         }

@@ -147,9 +147,9 @@ impl<'a> RecordAcquirer<'a> {
     fn acquirable_bytes(&self) -> usize {
         let plan = self.plan;
         let bytes_of = |target: &Target| {
-            let held = target.share_partition.as_ref().ok()?;
-            let (from, _) = self.acquirable_range(held, &plan.acquire_request).ok()??;
-            let read = self.read(held, from, plan.bytes_min, false).ok()?;
+            let share_partition = target.share_partition.as_ref().ok()?;
+            let (from, _) = self.acquirable_range(share_partition, &plan.acquire_request).ok()??;
+            let read = self.read(share_partition, from, plan.bytes_min, false).ok()?;
             // Assume that tiered storage has more than any request's minimum.
             Some(if read.is_tiered { plan.bytes_min } else { read.len() })
         };
@@ -158,11 +158,11 @@ impl<'a> RecordAcquirer<'a> {
 
     fn acquirable_range(
         &self,
-        held: &HostedSharePartition,
+        share_partition: &HostedSharePartition,
         request: &AcquireRequest,
     ) -> Result<Option<(i64, i64)>, ApiError> {
         let limits = &self.plan.settings.limits;
-        let range = held.with_state(self.coordinators, |share| {
+        let range = share_partition.with_state(self.coordinators, |share| {
             let range = match self.plan.settings.preserves_key_order {
                 true => share.key_ordered_fetch_range(limits, request.records_max),
                 false => share.fetch_range(limits, request.records_max),
@@ -174,17 +174,17 @@ impl<'a> RecordAcquirer<'a> {
 
     fn read(
         &self,
-        held: &HostedSharePartition,
+        share_partition: &HostedSharePartition,
         from: i64,
         bytes_max: usize,
         min_one_batch: bool,
     ) -> Result<ReadOutcome, ApiError> {
-        held.partition.read(&ReadRequest {
+        share_partition.partition.read(&ReadRequest {
             offset: Offset(from),
             bytes_max,
             min_one_batch,
             isolation: self.plan.settings.isolation,
-            current_leader_epoch: held.epoch,
+            current_leader_epoch: share_partition.epoch,
             last_fetched_epoch: LeaderEpoch(-1),
             follower: None,
             leader_only: true,
@@ -198,16 +198,16 @@ impl<'a> RecordAcquirer<'a> {
         left: usize,
         nothing_yet: bool,
     ) -> Result<Option<AcquiredBatches>, ApiError> {
-        let held = target.share_partition.as_ref().map_err(Clone::clone)?;
+        let share_partition = target.share_partition.as_ref().map_err(Clone::clone)?;
         if request.records_max <= 0 || left == 0 {
             return Ok(None);
         }
         for _ in 0..MAX_READS {
-            let Some((from, to)) = self.acquirable_range(held, request)? else { return Ok(None) };
-            let read = match self.read(held, from, left, nothing_yet) {
+            let Some((from, to)) = self.acquirable_range(share_partition, request)? else { return Ok(None) };
+            let read = match self.read(share_partition, from, left, nothing_yet) {
                 Ok(read) => read,
                 Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
-                    if !self.advance_to_log_start(held, from)? {
+                    if !self.advance_to_log_start(share_partition, from)? {
                         return Ok(None);
                     }
                     continue;
@@ -221,18 +221,19 @@ impl<'a> RecordAcquirer<'a> {
             let (now, limits) = (self.coordinators.context.clock.monotonic(), &self.plan.settings.limits);
             let acquired = if self.plan.settings.preserves_key_order {
                 let keyed = keyed_records(&source, &found)?;
-                held.with_state(self.coordinators, |share| {
+                share_partition.with_state(self.coordinators, |share| {
                     (share.acquire_in_key_order(now, limits, request, &keyed, last.last), false)
                 })?
             } else {
-                held.with_state(self.coordinators, |share| (share.acquire(now, limits, request, from, &log), false))?
+                share_partition
+                    .with_state(self.coordinators, |share| (share.acquire(now, limits, request, from, &log), false))?
             };
             let acquired = acquired.unwrap_or_default();
             if !acquired.is_empty() {
                 return Ok(Some(AcquiredBatches { source: trim_to_acquired(&source, &found, &acquired), acquired }));
             }
             // Another member acquired the records first, or none were available.
-            if self.acquirable_range(held, request)?.is_none_or(|next| next == (from, to)) {
+            if self.acquirable_range(share_partition, request)?.is_none_or(|next| next == (from, to)) {
                 return Ok(None);
             }
         }
@@ -241,10 +242,10 @@ impl<'a> RecordAcquirer<'a> {
 
     /// Advances the share partition to the log start offset after records were deleted. Returns whether that is past
     /// `from`.
-    fn advance_to_log_start(&self, held: &HostedSharePartition, from: i64) -> Result<bool, ApiError> {
-        let start = held.partition.earliest_offset(held.epoch)?.offset;
+    fn advance_to_log_start(&self, share_partition: &HostedSharePartition, from: i64) -> Result<bool, ApiError> {
+        let start = share_partition.partition.earliest_offset(share_partition.epoch)?.offset;
         // `from` can also be past the log's end. Waking the waiters then would make this request spin.
-        held.with_state(self.coordinators, |share| (share.advance_to_log_start(start), start > from))?;
+        share_partition.with_state(self.coordinators, |share| (share.advance_to_log_start(start), start > from))?;
         Ok(start > from)
     }
 

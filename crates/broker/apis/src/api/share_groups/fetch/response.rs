@@ -45,9 +45,9 @@ pub(super) fn encode(
             Ok(None) => {}
             Ok(Some(batches)) => {
                 bytes += batches.source.len() as u64;
-                if let Ok(held) = &target.share_partition {
-                    held.partition.traffic.fetches.add(1);
-                    held.partition.traffic.fetched_bytes.add(batches.source.len() as u64);
+                if let Ok(share_partition) = &target.share_partition {
+                    share_partition.partition.traffic.fetches.add(1);
+                    share_partition.partition.traffic.fetched_bytes.add(batches.source.len() as u64);
                 }
                 set_records(&mut data, batches, &mut files)?;
             }
@@ -105,7 +105,7 @@ fn set_records(
     data.records = match source {
         Source::Local(slice) if slice.len > MAX_COPY_BYTES => {
             let (position, len) = (slice.position, slice.len);
-            let file = Arc::new(SegmentFile { file: slice.file, cached_from: slice.cached_from_position });
+            let file = Arc::new(SegmentFile { file: slice.file, cached_from_position: slice.cached_from_position });
             files.push(FileRange { file, position, len });
             Records::Spliced(len)
         }

@@ -84,8 +84,8 @@ fn formatting_twice_requires_ignore_formatted() {
     run(&FormatArgs { ignore_formatted: true, ..args(config.clone()) })
         .expect("formatted directories should be skipped");
     let other = "AAAAAAAAQACAAAAAAAAAAQ".to_owned();
-    let rejected = run(&FormatArgs { ignore_formatted: true, cluster_id: other, ..args(config) });
-    assert!(error_message(rejected).contains("belongs to cluster"));
+    let result = run(&FormatArgs { ignore_formatted: true, cluster_id: other, ..args(config) });
+    assert!(error_message(result).contains("belongs to cluster"));
 }
 
 #[test]
@@ -113,8 +113,8 @@ fn server_formats_fresh_volume_but_not_non_empty_directory() {
     let config = load_config(&properties(&scratch, BOOTSTRAP_SERVERS), &[]).expect("the configuration should be valid");
     std::fs::create_dir_all(scratch.join("b/lost+found")).expect("lost+found should be created");
     std::fs::create_dir_all(scratch.join("a/letters")).expect("the directory should be created");
-    let rejected = format_empty(&config).map(drop);
-    assert!(error_message(rejected).contains("a is neither empty nor formatted"));
+    let result = format_empty(&config).map(drop);
+    assert!(error_message(result).contains("a is neither empty nor formatted"));
     std::fs::remove_dir(scratch.join("a/letters")).expect("the directory should be removed");
     assert!(format_empty(&config).is_ok_and(|formatted| formatted));
     assert!(scratch.join("b/lost+found").is_dir() && scratch.join("b/meta.properties").is_file());

@@ -35,9 +35,9 @@ fn member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for task in &member.assignment.active_tasks {
         let subtopologies = topology.and_then(|topology| topology.subtopologies.as_ref()).into_iter().flatten();
-        for entry in subtopologies.filter(|entry| entry.subtopology_id == task.subtopology_id) {
-            let repartitioned = entry.repartition_source_topics.iter().map(|topic| &topic.name);
-            for topic in entry.source_topics.iter().chain(repartitioned) {
+        for subtopology in subtopologies.filter(|subtopology| subtopology.subtopology_id == task.subtopology_id) {
+            let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+            for topic in subtopology.source_topics.iter().chain(repartitioned) {
                 assignment.entry(topic.to_string()).or_default().extend(&task.partitions);
             }
         }
@@ -77,7 +77,8 @@ mod tests {
         let task = m::TaskIds { subtopology_id: "1".into(), partitions: vec![0, 2], ..m::TaskIds::default() };
         let assignment = m::Assignment { active_tasks: vec![task], ..m::Assignment::default() };
         let described = member(&m::Member { assignment, ..m::Member::default() }, Some(&topology));
-        let reads = [("by-cell", vec![0, 2]), ("drivers", vec![0, 2])].map(|(topic, entry)| (topic.to_owned(), entry));
+        let reads = [("by-cell", vec![0, 2]), ("drivers", vec![0, 2])]
+            .map(|(topic, partitions)| (topic.to_owned(), partitions));
         assert_eq!(described.assignment, Some(reads.into()));
     }
 }

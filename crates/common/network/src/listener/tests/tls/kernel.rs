@@ -73,7 +73,7 @@ async fn every_cipher_supports_frames_and_sendfile() {
 }
 
 #[tokio::test]
-async fn close_notify_is_answered_after_pending_responses() {
+async fn close_notify_is_sent_after_pending_responses() {
     let dir = TempDir::new("ktls-goodbye");
     TestCa::new().write(&dir);
     with_listener(

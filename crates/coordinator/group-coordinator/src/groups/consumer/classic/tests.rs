@@ -1,7 +1,7 @@
 //! Tests of online migration: upgrading a live classic group, groups with members of both protocols, and downgrading.
 
 use crate::groups::classic::{self, ClassicGroup};
-use crate::groups::consumer::tests_support::image;
+use crate::groups::consumer::test_support::image;
 use crate::groups::consumer::{ConsumerGroup, LEAVE, MemberState, STATIC_LEAVE_EPOCH, State};
 use crate::settings::{BoundedConfig, MigrationPolicy};
 use crate::testing::{Harness, TestHeartbeat, TestJoin, code, join_heartbeat, join_request, plain_heartbeat};

@@ -1,7 +1,7 @@
 //! Compares hashes with Kafka's. `testdata/ConsumerVectors.java` explains how the vectors were generated.
 
 use super::TopicHashes;
-use crate::groups::consumer::tests_support::{add_broker, add_topic, image, unescape};
+use crate::groups::consumer::test_support::{add_broker, add_topic, image, unescape};
 use metadata::MetadataImage;
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 #[test]
 fn hashes_match_kafka() {
     let mut image = MetadataImage::default();
-    let mut is_requested = false;
+    let mut was_hashed = false;
     let mut count = 0;
     for line in VECTORS.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {
             ["broker", id, rack] => {
-                if std::mem::take(&mut is_requested) {
+                if std::mem::take(&mut was_hashed) {
                     image = MetadataImage::default();
                 }
                 add_broker(
@@ -39,7 +39,7 @@ fn hashes_match_kafka() {
                     hash,
                     "{names:?} of {image:?}"
                 );
-                (is_requested, count) = (true, count + 1);
+                (was_hashed, count) = (true, count + 1);
             }
             _ => {}
         }

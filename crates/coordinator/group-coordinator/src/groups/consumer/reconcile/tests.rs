@@ -4,7 +4,7 @@
 use super::Reconciliation;
 use crate::Record;
 use crate::assignor::TopicPartitions;
-use crate::groups::consumer::tests_support::owned;
+use crate::groups::consumer::test_support::owned;
 use crate::groups::consumer::{ConsumerGroup, Member, MemberState, OwnedPartitions, records};
 use crate::groups::step::ReplayableGroup;
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +145,7 @@ impl Simulation {
     fn leave(&mut self, id: &str) {
         self.clients.remove(id);
         for record in [
-            records::current_tombstone("g", id),
+            records::current_assignment_tombstone("g", id),
             records::target_tombstone("g", id),
             records::member_tombstone("g", id),
         ] {
@@ -220,14 +220,18 @@ impl Simulation {
                 }
             }
         }
-        let mut input: BTreeMap<(Uuid, i32), &str> = BTreeMap::new();
+        let mut owner_by_partition: BTreeMap<(Uuid, i32), &str> = BTreeMap::new();
         for (id, member) in self.group.members() {
             for topic_partition in member.all_partitions() {
-                assert_eq!(input.insert(topic_partition, id), None, "{topic_partition:?} is also assigned to {id}");
+                assert_eq!(
+                    owner_by_partition.insert(topic_partition, id),
+                    None,
+                    "{topic_partition:?} is also assigned to {id}"
+                );
                 assert_eq!(self.group.owner_epoch(topic_partition.0, topic_partition.1), member.epoch);
             }
         }
-        assert_eq!(input.len(), self.group.owners.len(), "the owner map has stale entries");
+        assert_eq!(owner_by_partition.len(), self.group.owners.len(), "the owner map has stale entries");
         assert_eq!(self.group, self.replayed, "the replayed state differs from the live state");
     }
 }

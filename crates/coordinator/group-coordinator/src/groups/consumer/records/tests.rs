@@ -4,7 +4,7 @@
 use super::{current, epoch, member, regex, target, target_epoch};
 use crate::Record;
 use crate::groups::consumer::ConsumerGroup;
-use crate::groups::consumer::tests_support::owned;
+use crate::groups::consumer::test_support::owned;
 use crate::groups::step::ReplayableGroup;
 use protocol::messages::consumer_group_current_member_assignment_value as value;
 use types::Uuid;
@@ -125,7 +125,7 @@ fn removing_old_owner_keeps_partitions_new_owner() {
 #[test]
 fn tombstones_for_missing_entries_are_ignored() {
     let mut group = ConsumerGroup::default();
-    group.apply(&super::current_tombstone("g", "m"));
+    group.apply(&super::current_assignment_tombstone("g", "m"));
     group.apply(&super::member_tombstone("g", "m"));
     group.apply(&super::target_tombstone("g", "m"));
     group.apply(&super::regex_tombstone("g", "r"));

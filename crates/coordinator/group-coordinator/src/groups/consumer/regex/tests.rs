@@ -1,9 +1,9 @@
 //! Compares regex behavior with Kafka's RE2/J. `testdata/ConsumerVectors.java` explains how the vectors were generated.
 
 use super::{RegexUpdate, compile, re2, resolve, resolve_all, schedule_refresh, update_regex};
-use crate::groups::consumer::tests_support::{image, unescape};
+use crate::groups::consumer::test_support::{image, unescape};
 use crate::groups::consumer::{
-    Config, ConsumerGroup, GroupConfigOverride, Member, ResolvedRegex, Sessions, StepContext, TopicHashes, records,
+    Config, ConfigOverrides, ConsumerGroup, Member, ResolvedRegex, Sessions, StepContext, TopicHashes, records,
 };
 use crate::groups::step::ReplayableGroup;
 use crate::rebalance_history::RebalanceHistories;
@@ -154,7 +154,7 @@ impl RegexFixture {
             now: now_at(wall_ms),
             config: Config {
                 settings: &self.settings,
-                overrides: GroupConfigOverride::default(),
+                overrides: ConfigOverrides::default(),
                 last_new_topic_offset: self.last_new_topic_offset,
             },
             image: &self.image,
@@ -184,7 +184,7 @@ impl RegexFixture {
     fn add_topic(&mut self, name: &str) {
         self.last_new_topic_offset += 1;
         let id = types::Uuid(1_000 + u128::from(self.last_new_topic_offset.unsigned_abs()));
-        crate::groups::consumer::tests_support::add_topic(&mut self.image, id, name, &[vec![1]]);
+        crate::groups::consumer::test_support::add_topic(&mut self.image, id, name, &[vec![1]]);
         let offset = Offset(self.last_new_topic_offset);
         self.image.set_provenance(MetadataProvenance { offset, ..self.image.provenance() });
     }

@@ -14,11 +14,11 @@ fn run_assignor(members: &[Member], subtopologies: &[Subtopology], standbys: usi
     let tags = BTreeMap::new();
     let specs: Vec<MemberSpec<'_>> = members
         .iter()
-        .map(|item| MemberSpec {
-            id: &item.id,
-            process: &item.process,
-            previous_tasks: &item.previous_target,
-            offsets: &item.offsets,
+        .map(|member| MemberSpec {
+            id: &member.id,
+            process: &member.process,
+            previous_tasks: &member.previous_target,
+            offsets: &member.offsets,
             tags: &tags,
         })
         .collect();
@@ -46,7 +46,7 @@ fn random_index(rng: &mut SeededRng, below: usize) -> usize {
 fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, targets: &BTreeMap<String, Tasks>) {
     let expected: BTreeSet<Task> = subtopologies
         .iter()
-        .flat_map(|item| (0..item.tasks).map(|partition| (Arc::clone(&item.id), partition)))
+        .flat_map(|subtopology| (0..subtopology.tasks).map(|partition| (Arc::clone(&subtopology.id), partition)))
         .collect();
     let active: Vec<&Task> = targets.values().flat_map(|tasks| &tasks.active).collect();
     assert_eq!(
@@ -63,7 +63,7 @@ fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, tar
             .iter()
             .filter(|member| targets[&member.id].active.contains(task) || targets[&member.id].standby.contains(task));
         let holders: Vec<&str> = holders.map(|member| member.process.as_str()).collect();
-        let has_state = subtopologies.iter().any(|item| item.has_state && item.id == task.0);
+        let has_state = subtopologies.iter().any(|subtopology| subtopology.has_state && subtopology.id == task.0);
         let copies = if has_state { standbys } else { 0 };
         assert_eq!(holders.len(), (copies + 1).min(processes.len()), "{task:?}");
         assert_eq!(
@@ -101,11 +101,15 @@ fn assignment_is_balanced_and_sticky() {
         members.push(member(100, 9));
         let targets = run_assignor(&members, &subtopologies, standbys);
         check(&members, &subtopologies, standbys, &targets);
-        let (moved, total) =
-            (targets["m100"].active.len(), subtopologies.iter().map(|item| item.tasks as usize).sum::<usize>());
+        let (moved, total) = (
+            targets["m100"].active.len(),
+            subtopologies.iter().map(|subtopology| subtopology.tasks as usize).sum::<usize>(),
+        );
         let stayed: usize = members
             .iter()
-            .map(|item| item.previous_target.active.intersection(&targets[&item.id].active).count())
+            .map(|subtopology| {
+                subtopology.previous_target.active.intersection(&targets[&subtopology.id].active).count()
+            })
             .sum();
         assert_eq!(stayed + moved, total, "seed {seed}");
     }
@@ -132,11 +136,11 @@ fn standbys_are_spread_by_client_tags() {
     let specs: Vec<MemberSpec<'_>> = members
         .iter()
         .zip(&zones)
-        .map(|(item, tags)| MemberSpec {
-            id: &item.id,
-            process: &item.process,
-            previous_tasks: &item.previous_target,
-            offsets: &item.offsets,
+        .map(|(one, tags)| MemberSpec {
+            id: &one.id,
+            process: &one.process,
+            previous_tasks: &one.previous_target,
+            offsets: &one.offsets,
             tags,
         })
         .collect();

@@ -48,10 +48,10 @@ fn standby_keeps_running_until_it_can_be_promoted() {
 fn active_becomes_standby_and_is_released_when_revoked() {
     let next = step(&group(Some(Role::Active), None), Role::Standby, Some(Role::Active));
     assert_eq!((next.state, next.epoch), (MemberState::UnrevokedTasks, 2));
-    assert_eq!((next.assigned, next.revoking_tasks), (task_in_role(Role::Standby), task_in_role(Role::Active)));
+    assert_eq!((next.assigned, next.revoking), (task_in_role(Role::Standby), task_in_role(Role::Active)));
     let done = step(&group(Some(Role::Active), None), Role::Standby, Some(Role::Standby));
     assert_eq!(
-        (done.state, done.assigned, done.revoking_tasks),
+        (done.state, done.assigned, done.revoking),
         (MemberState::Stable, task_in_role(Role::Standby), Tasks::default())
     );
 }

@@ -1,12 +1,12 @@
 //! Tests of topology resolution. The rules are those of Kafka Streams; the expected numbers were computed by hand.
 
-use super::super::tests_support::topic;
+use super::super::test_support::topic;
 use super::*;
-use crate::groups::consumer::tests_support::image;
+use crate::groups::consumer::test_support::image;
 
 fn info(name: &'static str, partitions: i32) -> TopicInfo<'static> {
-    let entry = topic(name, partitions);
-    TopicInfo { name: entry.name, partitions: entry.partitions, replication_factor: 0, ..TopicInfo::default() }
+    let base = topic(name, partitions);
+    TopicInfo { name: base.name, partitions: base.partitions, replication_factor: 0, ..TopicInfo::default() }
 }
 
 fn subtopology(id: &'static str, sources: &[&'static str], sinks: &[&'static str]) -> Subtopology<'static> {
@@ -48,9 +48,8 @@ fn repartition_topic_matches_largest_upstream_topic() {
     assert_eq!(configured.topics_to_create[0].replication_factor, -1);
     assert!(configured.subtopologies.is_empty(), "no subtopology should be ready before the internal topics exist");
     let all = image(&[("a", 6), ("b", 2), ("first", 6), ("second", 6), ("log", 6)]);
-    let tasks = |configured: &ConfiguredTopology| {
-        configured.subtopologies.values().map(|entry| entry.tasks).collect::<Vec<_>>()
-    };
+    let tasks =
+        |configured: &ConfiguredTopology| configured.subtopologies.values().map(|sub| sub.tasks).collect::<Vec<_>>();
     assert_eq!(tasks(&configure(&topology, &all).unwrap()), [6, 6, 6]);
 }
 

@@ -19,7 +19,7 @@ pub(super) struct ObservedHistory {
     /// The highest high watermark of any leader.
     max_leader_high_watermark: Offset,
     /// The log end offsets of voters at the time they lost their disk.
-    pub(super) lost_disk_ends: BTreeMap<(NodeId, Uuid), Offset>,
+    pub(super) lost_disk_end_offsets: BTreeMap<(NodeId, Uuid), Offset>,
     /// The outcomes of all voter change requests.
     pub(super) voter_change_outcomes: Vec<VoterChangeOutcome>,
 }
@@ -64,14 +64,14 @@ impl Simulation {
     /// Checks that a majority has `offset` on disk. The leader learns of a commit first, so its voter set applies.
     fn check_majority(&self, id: i32, offset: Offset) {
         let voters = self.stored_voters(id).latest().clone();
-        let held = |voter: &&NodeId| {
+        let has_offset = |voter: &&NodeId| {
             let node = &self.nodes[&voter.0];
             let key = (**voter, voters.voters[*voter].directory_id);
             let has_now = voters.has(**voter, node.directory)
-                && node.log[..node.synced].last().is_some_and(|entry| entry.end >= offset);
-            has_now || self.history.lost_disk_ends.get(&key).is_some_and(|end| *end >= offset)
+                && node.log[..node.synced_batches].last().is_some_and(|entry| entry.end >= offset);
+            has_now || self.history.lost_disk_end_offsets.get(&key).is_some_and(|end| *end >= offset)
         };
-        let durable = voters.voters.keys().filter(held).count();
+        let durable = voters.voters.keys().filter(has_offset).count();
         assert!(
             durable > voters.voters.len() / 2,
             "seed {}: node {id}: {offset} is reported as committed, but only {durable} voters have it on disk",

@@ -50,20 +50,20 @@ impl Simulation {
         let node = &self.nodes[&id];
         let mut voters = VoterHistory::new(Offset::NONE, node.initial_voters.clone());
         node.log.iter().for_each(|entry| apply_voter_records(&mut voters, entry));
-        voters.prune_before(node.before_start().end);
+        voters.prune_before(node.epoch_before_start().end);
         voters
     }
 
     /// Occasionally requests a voter change from the leader, or replaces a disk.
     pub(super) fn change_members(&mut self, any: i32) {
-        if self.chance(30) {
+        if self.random_chance(30) {
             let leads = |quorum: &Quorum| quorum.is_leader();
             let leader = self.nodes.iter().find(|(_, node)| node.quorum.as_ref().is_some_and(leads));
             if let Some(leader) = leader.map(|(id, _)| *id) {
                 self.request_voter_change(leader, any);
             }
         }
-        if self.chance(4) && self.can_lose_disk(any) {
+        if self.random_chance(4) && self.can_lose_disk(any) {
             self.replace_disk(any);
         }
     }
@@ -96,7 +96,7 @@ impl Simulation {
     /// Returns whether a node's disk may be lost. No quorum survives losing a majority, and an in-flight voter change
     /// could make this disk part of one.
     fn can_lose_disk(&self, id: i32) -> bool {
-        let is_visible = self.now > self.last_voter_change_at + 2 * self.fault_rates.max_delay_ns;
+        let is_visible = self.now > self.last_voter_change_at + 2 * self.fault_probabilities.max_delay_ns;
         is_visible
             && self.nodes.keys().all(|node| {
                 let voters = self.stored_voters(*node);
@@ -111,8 +111,8 @@ impl Simulation {
         let end = self.nodes[&id].log.last().map_or(Offset(0), |entry| entry.end);
         let directory = Uuid(u128::from(self.rng.next_u64()));
         let node = self.nodes.get_mut(&id).unwrap();
-        self.history.lost_disk_ends.insert((NodeId(id), node.directory), end);
-        (node.log, node.snapshots, node.synced, node.trimmed_batches) = Default::default();
+        self.history.lost_disk_end_offsets.insert((NodeId(id), node.directory), end);
+        (node.log, node.snapshots, node.synced_batches, node.trimmed_batches) = Default::default();
         (node.state, node.epoch) = (ElectionState::unattached(vec![]), LeaderEpoch(0));
         (node.directory, node.initial_voters) = (directory, VoterSet::default());
         let down = self.rng.below(3_000) * MILLISECOND;

@@ -7,31 +7,31 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use types::NodeId;
 
 /// Runs with random faults and returns the number of snapshots fetched.
-fn random_faults(seed: u64, bug: Option<InjectedBug>) -> usize {
+fn run_random_faults(seed: u64, bug: Option<InjectedBug>) -> usize {
     let voters = [3, 3, 5, 4, 2][(seed % 5) as usize];
     let mut simulation = Simulation::new(seed, voters, (seed % 2) as i32, bug);
-    simulation.fault_rates = HEAVY_FAULTS;
+    simulation.fault_probabilities = HEAVY_FAULTS;
     simulation.run(1_200);
     simulation.heal_and_verify();
     simulation.history.snapshots_fetched
 }
 
 /// Adds and removes voters and replaces disks under random faults. Returns the number of acknowledged changes.
-fn random_voter_changes(seed: u64, bug: Option<InjectedBug>) -> usize {
+fn run_random_voter_changes(seed: u64, bug: Option<InjectedBug>) -> usize {
     let (voters, others) = [(3, 2), (1, 4), (4, 1), (3, 3), (5, 0)][(seed % 5) as usize];
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(voters), others, bug);
-    simulation.fault_rates = FaultProbabilities { crash: 2, network_partition: 3, ..HEAVY_FAULTS };
+    simulation.fault_probabilities = FaultProbabilities { crash: 2, network_partition: 3, ..HEAVY_FAULTS };
     simulation.run(2_500);
     simulation.heal_and_verify();
     simulation.history.voter_change_outcomes.iter().filter(|outcome| **outcome == VoterChangeOutcome::Done).count()
 }
 
 /// Runs overlapping elections: message latency is close to the election timeout, and one voter keeps restarting.
-fn contested_elections(seed: u64, bug: Option<InjectedBug>) {
+fn run_contested_elections(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
-    simulation.fault_rates = FaultProbabilities { duplication: 300, max_delay_ns: 900_000_000, ..NO_FAULTS };
+    simulation.fault_probabilities = FaultProbabilities { duplication: 300, max_delay_ns: 900_000_000, ..NO_FAULTS };
     for _ in 0..400 {
-        if simulation.chance(100) {
+        if simulation.random_chance(100) {
             simulation.crash(3);
             simulation.start(3);
         }
@@ -40,9 +40,10 @@ fn contested_elections(seed: u64, bug: Option<InjectedBug>) {
 }
 
 /// Crashes leaders soon after their election, while their logs replicate one batch at a time.
-fn crashing_leaders(seed: u64, bug: Option<InjectedBug>) {
+fn run_crashing_leaders(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
-    simulation.fault_rates = FaultProbabilities { crash: 40, max_delay_ns: 300_000_000, batches_max: 1, ..NO_FAULTS };
+    simulation.fault_probabilities =
+        FaultProbabilities { crash: 40, max_delay_ns: 300_000_000, batches_max: 1, ..NO_FAULTS };
     simulation.run(800);
 }
 
@@ -58,9 +59,9 @@ fn isolate_and_crash(simulation: &mut Simulation, id: i32) {
 /// 2. A second leader is elected, appends its own batches and also crashes.
 /// 3. The first leader is reelected, replicates its old batch to a majority, and crashes.
 /// 4. The second leader is reelected and overwrites that batch, so the batch must not have been committed in step 3.
-fn figure_8(seed: u64, bug: Option<InjectedBug>) {
+fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
-    simulation.fault_rates = FaultProbabilities { batches_max: 1, ..NO_FAULTS };
+    simulation.fault_probabilities = FaultProbabilities { batches_max: 1, ..NO_FAULTS };
     simulation.run_for(10_000);
     let first = simulation.leader().unwrap();
     simulation.append(first);
@@ -109,36 +110,36 @@ fn assert_detected<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -
 
 #[test]
 fn safety_holds_under_random_faults_and_healed_quorum_recovers() {
-    let loaded: usize = (0..150).map(|seed| random_faults(seed, None)).sum();
+    let loaded: usize = (0..150).map(|seed| run_random_faults(seed, None)).sum();
     assert!(loaded > 10, "expected more than 10 snapshot fetches, got {loaded}");
 }
 
 #[test]
 fn kip_853_safety_holds_during_voter_changes() {
-    let changes: usize = (0..150).map(|seed| random_voter_changes(seed, None)).sum();
+    let changes: usize = (0..150).map(|seed| run_random_voter_changes(seed, None)).sum();
     assert!(changes > 300, "expected more than 300 voter changes, got {changes}");
 }
 
 #[test]
 fn safety_holds_in_contested_elections_and_leader_crashes() {
     for seed in 0..100 {
-        contested_elections(seed, None);
-        crashing_leaders(seed, None);
+        run_contested_elections(seed, None);
+        run_crashing_leaders(seed, None);
     }
 }
 
 #[test]
 fn r19_figure_8_of_the_raft_paper() {
     for seed in 0..20 {
-        figure_8(seed, None);
+        run_raft_figure_8(seed, None);
     }
 }
 
 /// Partitions one follower from the leader, while both can reach the third node. Without pre-votes, the follower would
 /// depose the leader.
-fn partially_partitioned_follower(seed: u64, bug: Option<InjectedBug>) {
+fn run_partial_partition(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
-    simulation.fault_rates = NO_FAULTS;
+    simulation.fault_probabilities = NO_FAULTS;
     simulation.run_for(10_000);
     let leader = simulation.leader().unwrap();
     let epoch = simulation.nodes[&leader].epoch;
@@ -152,7 +153,7 @@ fn partially_partitioned_follower(seed: u64, bug: Option<InjectedBug>) {
 #[test]
 fn kip_996_leader_with_a_majority_is_not_deposed() {
     for seed in 0..20 {
-        partially_partitioned_follower(seed, None);
+        run_partial_partition(seed, None);
     }
 }
 
@@ -176,7 +177,7 @@ fn leader_without_majority_resigns_and_is_replaced() {
 fn r15_unpersisted_vote_is_detected() {
     assert_detected(
         InjectedBug::VoteNotPersisted,
-        contested_elections,
+        run_contested_elections,
         &["two leaders in epoch", "epoch went back", "log matching"],
     );
 }
@@ -184,27 +185,27 @@ fn r15_unpersisted_vote_is_detected() {
 #[test]
 fn r19_committing_earlier_epochs_by_counting_is_detected() {
     assert_detected(
-        InjectedBug::CommitOfEarlierEpochs,
-        figure_8,
+        InjectedBug::CommitsEarlierEpochs,
+        run_raft_figure_8,
         &["leader completeness", "a committed batch changed", "truncation of committed records"],
     );
 }
 
 #[test]
 fn counting_unsynced_records_is_detected() {
-    assert_detected(InjectedBug::CountsUnsyncedRecords, random_faults, &["have it on disk"]);
+    assert_detected(InjectedBug::CountsUnsyncedRecords, run_random_faults, &["have it on disk"]);
 }
 
 #[test]
 fn granting_pre_votes_with_a_live_leader_is_detected() {
-    assert_detected(InjectedBug::PreVoteDespiteLeader, partially_partitioned_follower, &["was deposed"]);
+    assert_detected(InjectedBug::PreVoteDespiteLeader, run_partial_partition, &["was deposed"]);
 }
 
 #[test]
 fn ignored_log_divergence_is_detected() {
     assert_detected(
         InjectedBug::DivergenceIgnored,
-        random_faults,
+        run_random_faults,
         &["log matching", "state machine safety", "leader completeness", "liveness", "follows epoch"],
     );
 }
@@ -213,14 +214,14 @@ fn ignored_log_divergence_is_detected() {
 fn kip_853_overlapping_voter_changes_are_detected() {
     let expected =
         ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
-    assert_detected(InjectedBug::OverlappingVoterChanges, random_voter_changes, &expected);
+    assert_detected(InjectedBug::OverlappingVoterChanges, run_random_voter_changes, &expected);
 }
 
 #[test]
 fn kip_853_voting_after_disk_replacement_is_detected() {
     let expected =
         ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
-    assert_detected(InjectedBug::ReplacedDiskVotes, random_voter_changes, &expected);
+    assert_detected(InjectedBug::ReplacedDiskVotes, run_random_voter_changes, &expected);
 }
 
 /// Reproduces the bug in the original description of single-voter changes:
@@ -228,7 +229,7 @@ fn kip_853_voting_after_disk_replacement_is_detected() {
 /// 2. The next leader removes the first leader. Two of the three remaining voters have that record, so it is committed.
 /// 3. The first leader is reelected by the fifth voter and the voter that saw neither change. So the second leader must
 ///    not start a change until a record of its own epoch is committed, which requires all three.
-fn lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
+fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(4), 1, bug);
     simulation.run_for(10_000);
     let first = simulation.leader().unwrap();
@@ -261,14 +262,14 @@ fn lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
 
 #[test]
 fn kip_853_no_voter_change_before_leader_epoch_is_committed() {
-    (0..20).for_each(|seed| lost_voter_change(seed, None));
+    (0..20).for_each(|seed| run_lost_voter_change(seed, None));
     let expected = ["leader completeness", "a committed batch changed", "truncation of committed records"];
-    assert_detected(InjectedBug::EarlyVoterChange, lost_voter_change, &expected);
+    assert_detected(InjectedBug::EarlyVoterChange, run_lost_voter_change, &expected);
 }
 
 /// The only node that has its own removal record must lead until the record is committed, even if a restart made it
 /// forget the high watermark. Returns false if another node was elected first.
-fn removed_leader_restarts(seed: u64) -> bool {
+fn run_removed_leader_restart(seed: u64) -> bool {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(1), 1, None);
     simulation.run_for(5_000);
     simulation.request_voter_change(1, 2);
@@ -297,7 +298,7 @@ fn removed_leader_restarts(seed: u64) -> bool {
 
 #[test]
 fn kip_853_removed_leader_completes_its_removal_after_restart() {
-    assert!((0..40).filter(|seed| removed_leader_restarts(*seed)).count() > 5);
+    assert!((0..40).filter(|seed| run_removed_leader_restart(*seed)).count() > 5);
 }
 
 /// Sets up a state in which only an observer can become leader:
@@ -306,7 +307,7 @@ fn kip_853_removed_leader_completes_its_removal_after_restart() {
 /// 3. The first leader needs the observer's vote but lacks that record. The remaining voter's log is behind both.
 ///
 /// Returns false if the observer did not discover the second leader in time.
-fn observer_has_newest_log(seed: u64) -> bool {
+fn run_observer_with_newest_log(seed: u64) -> bool {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(3), 1, None);
     simulation.run_for(10_000);
     let first = simulation.leader().unwrap();
@@ -331,7 +332,7 @@ fn observer_has_newest_log(seed: u64) -> bool {
 
 #[test]
 fn kip_853_observer_becomes_leader_if_no_voter_can() {
-    assert!((0..40).filter(|seed| observer_has_newest_log(*seed)).count() > 5);
+    assert!((0..40).filter(|seed| run_observer_with_newest_log(*seed)).count() > 5);
 }
 
 /// Both followers received their last response at the same time. They used to become candidates together, and each then

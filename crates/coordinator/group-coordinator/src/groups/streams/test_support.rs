@@ -107,11 +107,11 @@ impl Harness {
             Err(error) => return format!("{:?}", error.code),
         };
         let tasks = response.active_tasks.map(|tasks| {
-            let entry = tasks.into_iter().map(|entry| {
-                let partitions: Vec<String> = entry.partitions.iter().map(ToString::to_string).collect();
-                format!("{}:{}", entry.subtopology_id, partitions.join(","))
+            let formatted = tasks.into_iter().map(|formatted| {
+                let partitions: Vec<String> = formatted.partitions.iter().map(ToString::to_string).collect();
+                format!("{}:{}", formatted.subtopology_id, partitions.join(","))
             });
-            entry.collect::<Vec<_>>().join(";")
+            formatted.collect::<Vec<_>>().join(";")
         });
         let codes: Vec<String> =
             response.status.iter().flatten().map(|status| status.status_code.to_string()).collect();
