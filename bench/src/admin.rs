@@ -1,4 +1,5 @@
-//! Creates, awaits and deletes the workloads' topics, using the Kafka protocol like everything else.
+//! Creates and deletes the topics used by benchmark workloads, and waits for new topics to become ready. All operations
+//! use the Kafka protocol.
 
 use crate::connection::Connection;
 use crate::wire::Reader;
@@ -12,7 +13,8 @@ use std::time::Duration;
 const READY_DEADLINE: Duration = Duration::from_secs(300);
 /// The number of partitions per probe request.
 const PARTITIONS_PER_PROBE: i32 = 1_000;
-/// A retriable error: Kafka's followers of 10,000 new partitions take longer than the Produce timeout.
+/// The REQUEST_TIMED_OUT error code. It is retried, because Kafka can take longer than the Produce timeout to start the
+/// followers of 10,000 new partitions.
 const REQUEST_TIMED_OUT: i16 = 7;
 /// The maximum number of partitions created per request. Kafka's controller limits the records it writes at once.
 pub const PARTITIONS_PER_CREATE: i32 = 5_000;
@@ -59,8 +61,9 @@ fn check_topic_response(reply: &[u8], with_message: bool) -> Result<(), TestErro
     ensure(error == 0, || format!("error {error} {message}"))
 }
 
-/// Produces one record to each partition, retrying where the broker is not ready. A rejected batch is not written, so
-/// each partition ends up with exactly one, unless its followers were too slow for the request timeout.
+/// Produces one record to each partition, and retries the partitions that are not ready yet.
+/// A rejected batch is not written, so each partition normally ends up with exactly one record. A partition can get
+/// more if a request timed out while waiting for followers and was retried.
 pub fn probe_partitions(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
     let one = batch::records(1, 1);

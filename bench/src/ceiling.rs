@@ -24,7 +24,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The startup timeout. The ceiling only has to open a socket.
+/// How long to wait for the ceiling (the minimal reference broker) to start. It only has to open a socket.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 /// The subcommand that runs this binary as a ceiling.
 pub const SERVE_SUBCOMMAND: &str = "serve-ceiling";
@@ -40,12 +40,12 @@ pub enum IoModel {
     Tls,
 }
 
-/// What the ceiling does with each batch.
+/// How the ceiling (the minimal reference broker) stores each produced batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disk {
-    /// Count and discard it.
+    /// Counts each batch and then discards it.
     Discard,
-    /// Checksum it and append it to the page cache.
+    /// Verifies each batch's checksum and appends the batch to the page cache, without syncing.
     Append,
     /// Append, then fdatasync each written file before responding.
     Sync,
@@ -79,7 +79,8 @@ pub struct CeilingBroker {
 }
 
 impl CeilingBroker {
-    /// Starts this binary as a ceiling with its files under `data`. `pem` holds its certificate, if it needs one.
+    /// Starts this binary in a child process that runs the ceiling (the minimal reference broker) and stores its files
+    /// under `data`. `pem` is the certificate file, which is used only with TLS.
     pub fn start(work: CeilingConfig, data: &Path, log: &Path, pem: &Path) -> Result<CeilingBroker, TestError> {
         // Remove any files left by an earlier workload.
         drop(std::fs::remove_dir_all(data));
@@ -101,7 +102,8 @@ impl CeilingBroker {
 
 impl Drop for CeilingBroker {
     fn drop(&mut self) {
-        // Free gigabytes of unneeded data. Open files are released when the process is killed next.
+        // Delete the data directory, which can hold gigabytes. The space of files that are still open is freed when the
+        // process is killed, right after this.
         drop(std::fs::remove_dir_all(&self.data));
     }
 }

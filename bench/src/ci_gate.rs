@@ -21,17 +21,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tools::{ProfileCounts, Profiler};
 
-/// The fraction by which a count may exceed its baseline before the gate fails. The gate also reports a count this far
-/// below it.
+/// The fraction by which a measured count may exceed its baseline before the CI performance gate fails. A count that is
+/// below its baseline by more than this fraction is reported as an improvement.
 const TOLERANCE: f64 = 0.10;
-/// The cap on the tolerance for system calls. Without it, a path with ten calls could gain a whole call unnoticed.
+/// The maximum allowed increase in system calls per request. Without this cap, the relative tolerance would let a
+/// request that makes ten system calls make an eleventh unnoticed.
 const MAX_EXTRA_SYSCALLS: f64 = 0.5;
 const BASELINE_PATH: &str = "bench/baseline.json";
 const TOPIC: &str = "gate";
-/// The pause between requests: many times what a node needs to go to sleep, even under a tool.
+/// The pause between requests, which lets the node become idle. It is many times longer than the node needs, even under
+/// strace or callgrind.
 const REQUEST_PAUSE: Duration = Duration::from_millis(2);
-/// The pause before a request with acks=all. With a shorter one, the log directory would count as busy only on a fast
-/// machine, and its commits would then take a different path.
+/// The pause before a request with acks=all. With a shorter pause, the node would treat its log directory as busy on
+/// fast machines but not on slow ones. A busy directory commits through a different code path, so the counts would
+/// depend on the machine.
 const ACKS_ALL_PAUSE: Duration = Duration::from_millis(8);
 /// The number of batches in the log, which are fetched repeatedly.
 const LOG_BATCHES: usize = 16;
@@ -126,7 +129,8 @@ fn measure_once(
 fn load(address: &str, work: RequestKind, requests: usize) -> Result<(), TestError> {
     admin::create(address, TOPIC, 1, &[])?;
     let mut connection = Connection::open(address)?;
-    // The records to fetch are written in every run, so that they cancel out.
+    // Write the records for the Fetch requests in the idle run too, so that the cost of writing them cancels out when
+    // the two runs are subtracted.
     let mut large = requests::produce(TOPIC, -1, 0..1, &batch::batch(64 << 10, 100));
     for _ in 0..LOG_BATCHES {
         produce_and_check(&mut connection, &mut large)?;
@@ -168,8 +172,10 @@ fn write(counts: BTreeMap<String, f64>) -> Result<(), TestError> {
     std::fs::write(workspace_root().join(BASELINE_PATH), text + "\n").context(BASELINE_PATH)
 }
 
-/// Fails if a count rose above its baseline, and suggests recording one that fell far below it. A count that cannot be
-/// compared is reported as a skipped test, and fails in CI.
+/// Compares the measured counts with the baseline, and fails if a count exceeds its baseline by more than the
+/// tolerance. If a count is lower by more than the tolerance, prints a suggestion to update the baseline.
+/// If the baseline was recorded on another CPU architecture, the check is reported as a skipped test, or fails when
+/// `ci` is set.
 fn check_against_baseline(baseline: &Baseline, found: &BTreeMap<String, f64>, ci: bool) -> Result<(), TestError> {
     let other = &baseline.architecture;
     if *other != std::env::consts::ARCH {
@@ -218,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn count_fails_only_above_tolerance() {
+    fn gate_fails_only_when_count_exceeds_baseline_by_more_than_tolerance() {
         let before = baseline(counts(INSTRUCTIONS_KEY, 10_000.0));
         let now = |value| check_against_baseline(&before, &counts(INSTRUCTIONS_KEY, value), true);
         assert!(now(10_900.0).is_ok() && now(5_000.0).is_ok());
@@ -232,7 +238,7 @@ mod tests {
     /// One extra system call fails the gate, however many calls the path already makes, and even if its count was
     /// slightly below the baseline.
     #[test]
-    fn one_more_system_call_fails() {
+    fn gate_fails_on_one_extra_system_call_per_request() {
         for calls in [1.0, 4.06, 9.13, 25.0] {
             let before = baseline(counts(SYSCALLS_KEY, calls));
             assert!(

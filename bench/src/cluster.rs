@@ -1,4 +1,5 @@
-//! A three-node cluster as a benchmark contestant. Each node is a broker and a controller, with IDs 1 to 3.
+//! A three-node cluster to run benchmarks against. The nodes have IDs 1 to 3, and each node is both a broker and a
+//! controller.
 
 use crate::resource_usage;
 use crate::rounds::BenchContestant;
@@ -20,7 +21,8 @@ pub struct Cluster {
     pub name: &'static str,
     node_plans: BTreeMap<i32, Plan>,
     running_nodes: RefCell<BTreeMap<i32, ChildProcess>>,
-    /// The nodes' network namespaces, if they have their own. Dropped after the processes in them.
+    /// The nodes' network namespaces, if each node has its own. This field is dropped after the processes that run in
+    /// the namespaces.
     network: Option<Network>,
 }
 

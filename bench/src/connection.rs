@@ -74,7 +74,8 @@ impl Connection {
         })
     }
 
-    /// Returns a send-only handle to the socket, for another thread. This half must not send afterward.
+    /// Returns a send-only handle to the socket, for use by another thread. After this call, use `self` only to read
+    /// responses.
     pub fn send_half(&self) -> Result<Sender, TestError> {
         match &self.stream {
             Stream::Plaintext(stream) => Ok(Sender {
@@ -154,8 +155,9 @@ impl Connection {
     }
 }
 
-/// Connects without the pacing that the system's default congestion control may apply. BBR's timer costs several times
-/// as much as the send itself. The load generator would pay that cost, and the broker would wait for it.
+/// Opens a TCP connection that uses a congestion control algorithm without pacing.
+/// The system default may be BBR, whose pacing timer costs several times as much CPU as the send itself. That would
+/// slow down the load generator and leave the broker waiting for requests.
 pub fn connect(address: &str) -> std::io::Result<TcpStream> {
     let mut addresses = address.to_socket_addrs()?.filter(std::net::SocketAddr::is_ipv4);
     let address = addresses.next().ok_or(std::io::ErrorKind::AddrNotAvailable)?;

@@ -27,16 +27,16 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The name of the [ceiling](crate::ceiling), a minimal broker. The contestant names are declared in the order in which
-/// a report lists them.
+/// The contestant name of the [ceiling](crate::ceiling), the minimal reference broker. This constant and the names
+/// below it are declared in the order in which reports list them.
 pub const CEILING: &str = "ceiling";
 /// Thalweg with default settings: records acknowledged with acks=all are on disk.
 pub const THALWEG: &str = "thalweg";
 /// Thalweg with `log.durability=pagecache`.
 pub const THALWEG_PAGECACHE: &str = "thalweg pagecache";
-/// The `--compare-with` build with default settings.
+/// The contestant name of the Thalweg build given with `--compare-with`, running with default settings.
 pub const OTHER_BUILD: &str = "other build";
-/// The `--compare-with` build with `log.durability=pagecache`.
+/// The contestant name of the Thalweg build given with `--compare-with`, running with `log.durability=pagecache`.
 pub const OTHER_BUILD_PAGECACHE: &str = "other build pagecache";
 /// Apache Kafka 4.4.0.
 pub const KAFKA: &str = "kafka";
@@ -55,9 +55,9 @@ const WARM_UP: Duration = Duration::from_secs(4);
 pub enum DurabilityModes {
     /// Thalweg with default settings.
     Default,
-    /// Thalweg with Kafka's page cache durability.
+    /// Thalweg with `log.durability=pagecache`, which acknowledges writes without fsync, as Kafka does by default.
     PageCache,
-    /// Both, one after the other.
+    /// Thalweg with default settings, followed by Thalweg with `log.durability=pagecache`.
     Both,
     /// Thalweg with default settings on a TLS listener. Kafka then uses TLS too.
     Tls,
@@ -65,7 +65,7 @@ pub enum DurabilityModes {
 
 /// A broker under test.
 pub struct BrokerUnderTest {
-    /// One of this module's contestant names.
+    /// The name under which the broker appears in reports: one of the name constants in this module, such as `KAFKA`.
     pub name: &'static str,
     /// `HOST:PORT`.
     pub address: String,
@@ -110,8 +110,8 @@ impl BrokerUnderTest {
         await_partition_dirs(&self.data, topic, is_enough)
     }
 
-    /// Deletes a topic and waits until its files are gone. Otherwise the next contestant would be measured during their
-    /// removal, and without the memory that they free.
+    /// Deletes a topic and waits until its files are gone. Otherwise the next broker would be measured while the files
+    /// are still being removed and still occupy memory.
     pub fn remove(&self, topic: &str) -> Result<(), TestError> {
         admin::delete(&self.address, topic)?;
         match self.process {
@@ -136,7 +136,8 @@ impl BrokerUnderTest {
         }
     }
 
-    /// Sends SIGSTOP to a node. A ceiling needs none, because it sleeps when it has no load.
+    /// Suspends the broker with SIGSTOP. Does nothing for the ceiling (the minimal reference broker), which uses no CPU
+    /// when it has no load.
     fn pause(&self) -> Result<(), TestError> {
         match &self.process {
             Process::Node(node) => node.child.pause(),
@@ -210,8 +211,8 @@ impl<'a> BenchContext<'a> {
         Ok(found)
     }
 
-    /// Returns the contestants like [`BenchContext::contestants`], but without a ceiling, for workloads that have no
-    /// kernel-only equivalent.
+    /// Returns the same brokers as [`BenchContext::contestants`], except for the ceiling (the minimal reference
+    /// broker). Used by workloads that the ceiling cannot run.
     pub fn nodes(&self, ours: DurabilityModes) -> Result<Vec<Rc<BrokerUnderTest>>, TestError> {
         let node = |name| match (ours, name) {
             (DurabilityModes::Tls, KAFKA) => self.shared_tls_node(name, "kafka tls"),
@@ -293,9 +294,10 @@ impl<'a> BenchContext<'a> {
         Ok(BrokerUnderTest::node(name, node, &plan.data))
     }
 
-    /// Runs `work`, which starts or stops a node, while every idle JVM is suspended. On few cores, the background work
-    /// of a JVM with ten thousand partitions would distort the measurement. Their sessions may expire in the meantime,
-    /// which is harmless because no load follows.
+    /// Runs `work`, which starts or stops a node, while all idle Kafka nodes are suspended.
+    /// On a machine with few cores, the background work of a JVM with 10,000 partitions would distort the measurement.
+    /// The sessions of the suspended nodes may expire, which is harmless because no load is sent to those nodes
+    /// afterward.
     pub fn with_jvms_paused<T>(
         &self,
         others: &[Rc<BrokerUnderTest>],
@@ -364,7 +366,7 @@ impl<'a> BenchContext<'a> {
         Ok(started)
     }
 
-    /// Kills every node after a failure, because one that misbehaved must not be measured again.
+    /// Kills all nodes after a benchmark case has failed, so that later cases do not measure a node that misbehaved.
     pub fn kill_all(&self) {
         self.nodes.borrow_mut().clear();
         self.clusters.borrow_mut().clear();

@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     match options::parse(words).and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(TestError::Skipped(reason)) => {
-            // `cargo xtask` counts this format as a skipped test.
+            // `cargo xtask` counts an output line in this format as a skipped test.
             println!("test bench ... ignored, {reason}");
             ExitCode::SUCCESS
         }
@@ -92,7 +92,8 @@ fn run_benchmarks(options: &Options) -> Result<(), TestError> {
     ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))
 }
 
-/// Runs a case and adds it to the report. If it fails, the other results are kept but the run fails.
+/// Runs one benchmark case and adds its results to the report. If the case fails, the results of the other cases are
+/// kept, but the run as a whole fails.
 fn run_case(entry: &Entry, lab: &BenchContext<'_>, report: &mut Report) {
     let started = now();
     let ran = entry.run(lab);

@@ -1,5 +1,5 @@
-//! The metrics of one round, and the series over all rounds: the raw values, from which median, best and range are
-//! derived.
+//! Benchmark metrics: the values measured in one round, and each metric's series of values over all rounds. The median,
+//! best value and range are computed from the series.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,11 +34,11 @@ const fn lower_is_better(name: &'static str, unit: &'static str) -> BenchMetric 
 
 /// Throughput in batch bytes.
 pub const RATE: BenchMetric = higher_is_better("rate", "MB/s");
-/// Requests per second, which equals batches where each request has one.
+/// Requests per second. For loads that send one batch per request, this is also the number of batches per second.
 pub const REQUESTS: BenchMetric = higher_is_better("requests", "1/s");
 /// Records per second.
 pub const RECORDS: BenchMetric = higher_is_better("records", "1/s");
-/// The contestant's user and system time per gigabyte (10^9 bytes).
+/// The broker's CPU time (user plus system) per gigabyte (10^9 bytes) transferred.
 pub const CPU_BYTES: BenchMetric = lower_is_better("CPU per GB", "s");
 /// The contestant's user and system time per request.
 pub const CPU_REQUEST: BenchMetric = lower_is_better("CPU per request", "us");
@@ -52,7 +52,8 @@ pub const P99: BenchMetric = lower_is_better("p99", "us");
 pub const P999: BenchMetric = lower_is_better("p99.9", "us");
 /// Resident memory after the round.
 pub const MEMORY: BenchMetric = lower_is_better("memory", "MiB");
-/// The latency of a 1 KiB append and fdatasync by the load generator itself, measured alongside the round.
+/// The latency of a 1 KiB append followed by fdatasync. The load generator performs these itself, without a broker, to
+/// show how fast the disk is.
 pub const FDATASYNC_P50: BenchMetric = lower_is_better("fdatasync p50", "us");
 /// The time from process start to the first response.
 pub const START: BenchMetric = lower_is_better("first response", "ms");
@@ -72,13 +73,17 @@ pub const COMMIT: BenchMetric = lower_is_better("commit p50", "us");
 pub const GROUP_COMMIT: BenchMetric = lower_is_better("single acks=all latency", "us");
 /// Commit responses per second.
 pub const COMMIT_RATE: BenchMetric = higher_is_better("commits", "1/s");
-/// The maximum acks=all latency that a client sees during a large operation.
+/// The highest acks=all produce latency that a background client sees while the broker runs a large operation, such as
+/// creating 10,000 partitions.
 pub const SLOWEST_PRODUCE: BenchMetric = lower_is_better("slowest acks=all", "us");
-/// The maximum commit latency during a large operation.
+/// The highest OffsetCommit latency that a background client sees while the broker runs a large operation, such as
+/// creating 10,000 partitions.
 pub const SLOWEST_COMMIT: BenchMetric = lower_is_better("slowest commit", "us");
-/// The maximum DescribeQuorum latency during a large operation.
+/// The highest DescribeQuorum latency that a background client sees while the broker runs a large operation, such as
+/// creating 10,000 partitions.
 pub const SLOWEST_DESCRIBE: BenchMetric = lower_is_better("slowest describe", "us");
-/// The maximum group heartbeat latency during a large operation.
+/// The highest Heartbeat latency that a group member sees while the broker runs a large operation, such as creating
+/// 10,000 partitions.
 pub const SLOWEST_HEARTBEAT: BenchMetric = lower_is_better("slowest heartbeat", "us");
 /// The time until all partitions of a new topic have accepted a batch.
 pub const TOPIC_CREATION_TIME: BenchMetric = lower_is_better("topic creation", "ms");
@@ -107,13 +112,15 @@ pub const NEW_REPLICA_20X: BenchMetric = lower_is_better("new replica, 20 x remo
 pub const COMPACTION_TIME: BenchMetric = lower_is_better("compaction time", "s");
 /// The contestant's user and system time until a topic is compacted.
 pub const COMPACTION_CPU: BenchMetric = lower_is_better("compaction CPU", "s");
-/// The p99 latency of a client that produces during the operation.
+/// The p99 latency of a background producer while the broker runs the operation being benchmarked.
 pub const P99_UNDER_LOAD: BenchMetric = lower_is_better("p99 during operation", "us");
-/// The p99 latency alongside a process that only receives as many bytes and writes them to the same disk.
+/// The baseline p99 latency while a simulated follower runs instead of a real one. The simulation only receives the
+/// same number of bytes and writes them to the same disk.
 pub const P99_WITH_BARE_FOLLOWER: BenchMetric = lower_is_better("p99 with a bare follower", "us");
-/// The p99 latency alongside a bare relay: a process that only reads as many bytes and sends them over loopback.
+/// The baseline p99 latency while a "bare relay" runs instead of the broker's operation. The relay only reads the same
+/// number of bytes and sends them over loopback.
 pub const P99_WITH_BARE_RELAY: BenchMetric = lower_is_better("p99 with a bare relay", "us");
-/// The throughput of the bare relay.
+/// The throughput of the "bare relay", a baseline that only reads bytes and sends them over loopback.
 pub const BARE_RELAY_RATE: BenchMetric = higher_is_better("rate of a bare relay", "MB/s");
 /// The rate of three threads that replicate batches over loopback and sync them, without a broker.
 pub const BARE_REPLICAS_RATE: BenchMetric = higher_is_better("rate of bare replicas", "MB/s");
@@ -140,11 +147,13 @@ pub const JAVA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("Java produce de
 /// The size of the retained records, including the active segment.
 pub const RETAINED_SIZE: BenchMetric = lower_is_better("retained", "MB");
 
-/// The longest time without an acknowledgement, among the partitions that the failed node led.
+/// The longest time for which a partition acknowledged no records, among the partitions whose leader was the failed
+/// node.
 pub const ACK_GAP_AS_LEADER: BenchMetric = lower_is_better("gap as leader", "ms");
-/// The longest time without an acknowledgement, among the partitions that other nodes led.
+/// The longest time for which a partition acknowledged no records, among the partitions whose leader was not the failed
+/// node.
 pub const ACK_GAP_AS_FOLLOWER: BenchMetric = lower_is_better("gap as follower", "ms");
-/// The number of records whose failure reached the application.
+/// The number of records that the producer reported to the application as failed.
 pub const ERRORS: BenchMetric = lower_is_better("errors", "records");
 /// The maximum fetch latency during a large operation.
 pub const SLOWEST_FETCH: BenchMetric = lower_is_better("slowest fetch", "us");
@@ -152,7 +161,7 @@ pub const SLOWEST_FETCH: BenchMetric = lower_is_better("slowest fetch", "us");
 pub const CATCH_UP_RATE: BenchMetric = higher_is_better("catch-up rate", "MB/s");
 /// The time from a node's failure until all its partitions have new leaders.
 pub const LEADER_FAILOVER_TIME: BenchMetric = lower_is_better("leader failover", "ms");
-/// User and system time of nodes without clients.
+/// The CPU time (user plus system) that the nodes use while no clients are connected.
 pub const IDLE: BenchMetric = lower_is_better("idle", "% of a core");
 
 /// The metrics of one round of one contestant.
@@ -160,7 +169,7 @@ pub const IDLE: BenchMetric = lower_is_better("idle", "% of a core");
 pub struct RoundMetrics(pub Vec<(BenchMetric, f64)>);
 
 impl RoundMetrics {
-    /// Adds a metric. A non-finite value, which means that no work was done, is omitted.
+    /// Adds a value for `metric`. NaN and infinite values are skipped, because they mean that the round did no work.
     pub fn with(mut self, metric: BenchMetric, value: f64) -> RoundMetrics {
         if value.is_finite() {
             self.0.push((metric, value));
@@ -172,11 +181,11 @@ impl RoundMetrics {
 /// One metric over all rounds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MetricSeries {
-    /// [`BenchMetric::name`].
+    /// The metric's name, copied from [`BenchMetric::name`].
     pub name: String,
-    /// [`BenchMetric::unit`].
+    /// The metric's unit, copied from [`BenchMetric::unit`].
     pub unit: String,
-    /// [`BenchMetric::better_direction`].
+    /// Whether higher or lower values are better, copied from [`BenchMetric::better_direction`].
     pub better: BetterDirection,
     /// The values, in round order.
     pub rounds: Vec<f64>,
@@ -218,7 +227,7 @@ impl MetricSeries {
     }
 }
 
-/// All rounds of one contestant.
+/// The measurements of one broker under test over all rounds of a benchmark case.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ContestantResults {
     /// `ceiling`, `thalweg`, `thalweg pagecache` or `kafka`.
@@ -254,7 +263,7 @@ impl ContestantResults {
     }
 }
 
-/// One case: the same load run on several contestants in turn.
+/// The results of one benchmark case, in which the same load is run against several brokers in turn.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Row {
     /// The workload name that selects the case on the command line.
@@ -263,7 +272,8 @@ pub struct Row {
     pub case: String,
     /// A description of the load.
     pub load: String,
-    /// A description of what a response guarantees on each contestant.
+    /// A description of the guarantee that each broker gives when it responds, such as whether the records have been
+    /// synced to disk.
     pub promise: String,
     /// The results, in the order in which the contestants ran.
     pub contests: Vec<ContestantResults>,
@@ -307,7 +317,7 @@ mod tests {
     use super::{BetterDirection, ContestantResults, MetricSeries, P50, RATE, RoundMetrics};
 
     #[test]
-    fn median_best_and_range_use_sorted_rounds() {
+    fn median_and_best_value_depend_on_whether_higher_is_better() {
         let series = |better| MetricSeries {
             name: String::new(),
             unit: String::new(),
@@ -320,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_accumulate_per_metric_and_skip_non_finite_values() {
+    fn non_finite_round_value_is_left_out_of_metric_series() {
         let mut results = ContestantResults::new("x");
         results.add(RoundMetrics::default().with(RATE, 5.0).with(P50, f64::NAN));
         results.add(RoundMetrics::default().with(RATE, 7.0).with(P50, 1.0));

@@ -38,7 +38,8 @@ pub enum Task {
     List,
     /// Generate the results page.
     Page(PathBuf),
-    /// Run the CI gate; `true` records the baseline.
+    /// Run the CI performance gate. If the flag is `true`, record a new baseline instead of comparing with the existing
+    /// one.
     CiGate(bool),
     /// Run as the ceiling process.
     ServeCeiling(Vec<String>),
@@ -74,8 +75,8 @@ impl Options {
         self.filters.iter().any(|word| word == workload || case.starts_with(word.as_str()))
     }
 
-    /// Returns the maximum bytes that a round writes. The data stays in memory and is deleted before the kernel writes
-    /// it back.
+    /// Returns the maximum number of bytes that one round may write. The limit is low enough that the data stays in the
+    /// page cache and is deleted before the kernel writes it to disk.
     pub fn bytes_max(&self) -> u64 {
         (self.time.as_secs_f64() * (1_u64 << 30) as f64) as u64
     }

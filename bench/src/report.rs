@@ -29,7 +29,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Creates a report with unknown conditions.
+    /// Creates a report from `rows` for tests, with placeholders for the machine, versions and options.
     #[cfg(test)]
     fn from_rows(rows: Vec<Row>) -> Report {
         Report { conditions: RunEnvironment::unknown(), rows, failures: Vec::new() }
@@ -83,7 +83,7 @@ mod tests {
     use super::Report;
     use conformance::harness::workspace_root;
 
-    /// After changing how the page is generated, or editing it by hand, regenerate it:
+    /// If this test fails because the page generator changed or the page was edited by hand, regenerate the page with
     /// `cargo xtask bench --page docs/bench`.
     #[test]
     fn checked_in_page_matches_checked_in_results() {

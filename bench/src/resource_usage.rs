@@ -59,7 +59,7 @@ pub fn deleted_files_open(pid: u32) -> Result<usize, TestError> {
     for entry in std::fs::read_dir(&dir).context(&dir)? {
         match std::fs::read_link(entry.context(&dir)?.path()) {
             Ok(file) => count += usize::from(file.to_string_lossy().ends_with(" (deleted)")),
-            // The process has closed it since the listing.
+            // The process closed this descriptor after its descriptors were listed.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => return Err(error).context(&dir),
         }
@@ -67,9 +67,9 @@ pub fn deleted_files_open(pid: u32) -> Result<usize, TestError> {
     Ok(count)
 }
 
-/// Raises the open file limit for this process and its children, for thousands of connections and for a broker's
-/// several files in each of ten thousand partitions. Only root may exceed the hard limit; other users get the hard
-/// limit.
+/// Raises the open file limit for this process and its children. The benchmarks open thousands of connections, and a
+/// broker keeps several files open for each of 10,000 partitions.
+/// Only root may exceed the hard limit. For other users, the limit is raised to the hard limit.
 pub fn raise_open_file_limit() -> Result<(), TestError> {
     if setrlimit(Resource::Nofile, Rlimit { current: Some(OPEN_FILES), maximum: Some(OPEN_FILES) }).is_ok() {
         return Ok(());
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn cpu_time_increases_and_fails_for_missing_process() {
+    fn cpu_seconds_increases_while_process_is_working() {
         let me = std::process::id();
         let before = cpu_seconds(me).expect("the CPU time of this process should be readable");
         let worked: u64 = (0..1_000_000).map(std::hint::black_box).sum();

@@ -1,4 +1,5 @@
-//! Runs a case: one load on each contestant in turn, round by round, so that a busy host slows all of them equally.
+//! Runs a benchmark case. In each round, the same load is run against every broker in turn, so that a busy host slows
+//! all brokers equally.
 
 use crate::metrics::{ContestantResults, RoundMetrics, Row};
 use crate::options::Options;
@@ -13,7 +14,7 @@ const TIME_BUDGET_FACTOR: f64 = 3.0;
 /// The additional time budget per round for setup and teardown.
 const ROUND_OVERHEAD: Duration = Duration::from_secs(1);
 
-/// A node or a cluster that takes turns with others.
+/// A node or cluster under test. Each benchmark round runs the same load against every contestant in turn.
 pub trait BenchContestant {
     /// Returns the contestant's name, a constant of [`crate::context`].
     fn name(&self) -> &'static str;
@@ -40,8 +41,8 @@ pub struct Round {
     pub should_verify: bool,
 }
 
-/// Runs a warm-up and the rounds. A contestant that takes several times the requested time gets fewer rounds, but at
-/// least one.
+/// Runs a warm-up round and then the measured rounds, each against every contestant in turn. A contestant that needs
+/// several times the requested time runs fewer rounds, but always at least one.
 pub fn run_interleaved<C: BenchContestant>(
     options: &Options,
     case: BenchCase,
@@ -62,7 +63,8 @@ pub fn run_interleaved<C: BenchContestant>(
             }
             let started = now();
             let measure = round(one, at).context(format!("{}, round {number} of {}", case.name, one.name()))?;
-            // A JVM's warm-up is deliberately long, so it is not counted.
+            // Round 0 is the warm-up. It does not count against the time budget, because a JVM's warm-up is
+            // deliberately long.
             if number > 0 {
                 *spent += now() - started;
                 results.add(measure);
@@ -72,9 +74,9 @@ pub fn run_interleaved<C: BenchContestant>(
     Ok(case.row(contests))
 }
 
-/// Returns the order in which `count` contestants run round `number`. It varies between rounds because a contestant's
-/// speed depends on the memory that the previous one freed. With a fixed order, one binary measured 1.47 times faster
-/// than itself.
+/// Returns the order in which `count` contestants run in round `number`.
+/// The order varies between rounds, because a contestant's speed depends on the memory that the previous contestant
+/// freed. With a fixed order, two copies of the same binary differed in speed by a factor of 1.47.
 fn round_order(count: usize, number: usize) -> Vec<usize> {
     let (mut order, mut rng) = (Vec::from_iter(0..count), SeededRng::new(number as u64));
     for last in (1..count).rev() {
@@ -83,8 +85,9 @@ fn round_order(count: usize, number: usize) -> Vec<usize> {
     order
 }
 
-/// Runs rounds of unbounded length, without a warm-up. Each contestant has its own number of rounds, spread evenly
-/// among those of the others. `round` receives the number of rounds the contestant has already run.
+/// Runs a benchmark case whose rounds have no time limit, without a warm-up.
+/// `rounds` returns how many rounds a contestant runs. A contestant with fewer rounds has them spread evenly over the
+/// whole case. `round` runs one round, and receives the number of rounds that the contestant has already run.
 pub fn run_alternating<C: BenchContestant>(
     case: BenchCase,
     contestants: &[Rc<C>],
@@ -129,7 +132,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn order_covers_all_contestants_and_all_adjacent_pairs() {
+    fn round_order_places_every_contestant_after_every_other_in_some_round() {
         let orders: Vec<Vec<usize>> = (0..30).map(|number| round_order(4, number)).collect();
         assert!(orders.iter().all(|order| order.len() == 4 && (0..4).all(|index| order.contains(&index))));
         let neighbours: BTreeSet<&[usize]> = orders.iter().flat_map(|order| order.windows(2)).collect();

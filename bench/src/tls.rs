@@ -1,8 +1,7 @@
-//! TLS for the load generators and the ceiling. An address that starts with `tls://` is connected to over TLS, so every
-//! load can run with or without it.
-//!
-//! The load generator does not verify certificates: it knows which broker it started, and verification would only cost
-//! time.
+//! TLS support for the load generators and the ceiling (the minimal reference broker). A load generator uses TLS if the
+//! broker address starts with `tls://`, so every load can run with or without TLS.
+//! The load generator does not verify certificates, because it started the broker itself and verification would only
+//! add time.
 
 use conformance::error::{ErrorContext, TestError};
 use rustls::client::Resumption;

@@ -1,7 +1,7 @@
-//! Handwritten encoding and decoding of Kafka protocol frames, so that the load generator shares no codec with what it
-//! measures.
-//!
-//! It uses only non-flexible versions, which both brokers support, so that responses can be checked at fixed positions.
+//! Handwritten encoding and decoding of Kafka protocol frames, so that the load generator does not share a codec with
+//! the broker that it measures.
+//! Only non-flexible API versions are used, so that response fields can be checked at fixed positions. Both Thalweg and
+//! Kafka support these versions.
 
 pub mod batch;
 pub mod requests;
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
     /// Reads the length of an array or byte array. Null is read as 0.
     pub fn count(&mut self) -> Result<usize, TestError> {
         let count = usize::try_from(self.i32()?).unwrap_or(0);
-        // No element takes less than a byte.
+        // Every element takes at least one byte, so a count larger than the buffer is invalid.
         if count > self.bytes.len() {
             return fail(format!("{count} elements cannot fit in {} bytes", self.bytes.len()));
         }
@@ -158,7 +158,7 @@ mod tests {
     use super::{Reader, Writer};
 
     #[test]
-    fn fields_round_trip_and_reading_past_end_fails() {
+    fn reader_returns_written_fields_and_fails_at_end_of_buffer() {
         let mut writer = Writer::default();
         writer.i16(7).string("name").bytes(b"abc").null();
         let mut reader = Reader::new(&writer.0);

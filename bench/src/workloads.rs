@@ -75,10 +75,11 @@ pub fn all() -> Vec<Entry> {
     all
 }
 
-/// The guarantee text for cases in which every contestant responds from the page cache.
+/// The report text that describes the durability guarantee in cases where every broker responds once the data is in the
+/// page cache.
 const PAGE_CACHE: &str = "acks=1: every broker responds from the page cache. `thalweg` (default settings) also syncs \
     to disk soon after; `thalweg pagecache` and Kafka leave that to the kernel";
-/// The guarantee text for cases in which every contestant syncs before responding.
+/// The report text that describes the durability guarantee in cases where every broker syncs to disk before responding.
 const FSYNC_GUARANTEE: &str = "acks=all: every broker syncs to disk before responding (Kafka: flush.messages=1)";
 
 /// A load's counts, its duration and its cost to the contestant.

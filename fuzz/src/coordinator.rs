@@ -25,7 +25,7 @@ pub fn consumer_protocol(data: &[u8]) {
     let kind = take.read_u8();
     let bytes = take.0;
     if kind & 1 == 0 {
-        // The allocation allowance covers the topic names and a set of them.
+        // The extra heap allowance covers the decoded topic names and the set that is built from them.
         let read = with_heap_limit(bytes.len(), 48 * bytes.len(), || {
             drop(consumer_protocol::subscribed_topics(bytes));
             consumer_protocol::subscription(bytes)

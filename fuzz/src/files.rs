@@ -21,7 +21,8 @@ pub fn indexes(data: &[u8]) {
         assert!(times.is_sorted_by(|a, b| a.timestamp < b.timestamp), "timestamps should be ascending");
         assert_eq!(TxnEntry::parse_all(data).count(), data.len() / TxnEntry::SIZE);
     });
-    // Each 46-byte producer entry expands to a map entry that holds its last batches.
+    // Allow extra heap, because each 46-byte producer entry in a snapshot expands to a larger map entry that holds the
+    // producer's last batches.
     with_heap_limit(data.len(), 16 * data.len(), || {
         if let Some(states) = ProducerStates::from_snapshot(data) {
             let written = states.to_snapshot();

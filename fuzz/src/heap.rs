@@ -23,8 +23,8 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 fn count(bytes: usize) {
     let live = LIVE_BYTES.fetch_add(bytes, Relaxed).wrapping_add(bytes);
     let limit = LIMIT.load(Relaxed);
-    // Freeing a block that was allocated before counting began can wrap the count to a huge value. Panics are exempt,
-    // because formatting their message allocates.
+    // Ignore huge counts: freeing a block that was allocated before counting began can make the count wrap around. Also
+    // ignore allocations during a panic, because formatting the panic message allocates.
     if live > limit && live < usize::MAX / 2 && !std::thread::panicking() {
         LIMIT.store(usize::MAX, Relaxed);
         eprintln!(
@@ -62,7 +62,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // Both blocks exist while the bytes are copied.
+        // Count the new block in addition to the old one, because both exist while the bytes are copied.
         count(size);
         LIVE_BYTES.fetch_sub(layout.size(), Relaxed);
         // SAFETY: the caller upholds the same contract.
@@ -70,8 +70,8 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
-/// Runs `work`, and aborts the process if the heap grows by more than `4 * input` bytes plus 1 MiB plus `allowed`, the
-/// target's explicit allowance.
+/// Runs `work` with a heap limit, and aborts the process if the heap grows by more than `4 * input + allowed` bytes
+/// plus 1 MiB. `input` is the size of the fuzz input, and `allowed` is the extra memory that this target may use.
 pub fn with_heap_limit<T>(input: usize, allowed: usize, work: impl FnOnce() -> T) -> T {
     LIMIT.store(LIVE_BYTES.load(Relaxed).saturating_add(input * HEAP_PER_INPUT_BYTE + BASE + allowed), Relaxed);
     let result = work();

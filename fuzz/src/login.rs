@@ -1,4 +1,5 @@
-//! Everything that a client can send before it has authenticated. No input may authenticate without the credentials.
+//! Fuzz targets for everything that a client can send before it has authenticated. No input may authenticate
+//! successfully without valid credentials.
 
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
@@ -46,7 +47,7 @@ static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| {
     IdentityProvider { key, keys: KeySet::parse(set.as_bytes()).expect("the key set should parse"), validator: rules }
 });
 
-/// Every user exists, and has a password that no input contains.
+/// A credential store in which every user exists and has a password that no fuzz input contains.
 struct AnyUserCredentials;
 
 impl CredentialStore for AnyUserCredentials {
@@ -92,8 +93,8 @@ pub fn sasl(data: &[u8]) {
     });
 }
 
-/// Fuzzes JWT validation. The input is a length-prefixed header and claims, followed by a key set. The token is checked
-/// with a valid signature, to reach its claims, and with a forged one.
+/// Fuzzes JWT validation. The input is a length-prefixed header and claims, followed by a key set. The token is
+/// validated twice: once with a valid signature, so that the claims are parsed, and once with a forged signature.
 pub fn jwt(data: &[u8]) {
     let IdentityProvider { key, keys, validator } = &*PROVIDER;
     let mut take = FuzzInput(data);

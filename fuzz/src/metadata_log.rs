@@ -10,8 +10,8 @@ use raft::{ElectionState, SnapshotReader};
 /// The memory allowance for an image's maps, in addition to the record bytes.
 const IMAGE: usize = 4 << 20;
 
-/// Fuzzes length-prefixed metadata record frames. Applies every decodable record, and checks that the image round-trips
-/// through its own records.
+/// Fuzzes length-prefixed metadata record frames. Applies every record that decodes to a metadata image, then checks
+/// that writing the image out as records and replaying them gives the same image.
 pub fn metadata(data: &[u8]) {
     let mut take = FuzzInput(data);
     let (mut image, mut records) = (MetadataImage::default(), Vec::new());

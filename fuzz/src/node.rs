@@ -1,8 +1,7 @@
-//! Fuzzes a complete in-memory node with one client's requests. This covers every API handler, with the state left by
-//! earlier requests.
-//!
-//! In addition to the common properties, the node must not fail, and each request must get a response, be rejected or
-//! close its connection.
+//! Fuzzes a complete in-memory node with a sequence of requests from one client. This covers every API handler, in the
+//! state left by the earlier requests.
+//! As in all targets, no input may cause a panic, unbounded recursion or excessive memory use. In addition, the node
+//! must not fail, and it must respond to each request, reject it, or close the connection.
 
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
@@ -43,7 +42,7 @@ impl InputClock {
     }
 }
 
-/// Peers that requests can register but that never respond.
+/// A peer transport on which every request times out. It stands in for any node that the fuzzed requests register.
 #[derive(Debug)]
 struct UnreachablePeers;
 

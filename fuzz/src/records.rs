@@ -102,7 +102,7 @@ fn read_all_paths(bytes: &[u8]) {
         assert_eq!(BatchHeader::parse(&batch.header.to_bytes()).as_ref(), Ok(&batch.header));
         let buffered = read_buffered(&batch, bytes.len());
         let streamed = read_streamed(&batch, bytes.len());
-        // Either reader may fail, but if both succeed they must agree.
+        // The buffered and the streaming reader may each fail, but if both succeed, they must return the same records.
         if let (Some(buffered), Some(streamed)) = (buffered, streamed) {
             assert_eq!(buffered, streamed, "buffered and streaming reads should return the same records");
             let times: Vec<_> = buffered.iter().map(|record| (record.0, record.1)).collect();
@@ -119,7 +119,7 @@ type RecordSummaries = Vec<(i64, i64, Option<usize>, Option<usize>, usize)>;
 
 fn summarize_record(record: &record::RecordView<'_>) -> (i64, i64, Option<usize>, Option<usize>, usize) {
     let headers = record.headers().count();
-    // Any content must be either skipped or rejected.
+    // Decoding arbitrary bytes as a control record may fail, but must not panic.
     drop(ControlRecord::decode(record));
     (record.offset.0, record.timestamp.0, record.key.map(<[u8]>::len), record.value.map(<[u8]>::len), headers)
 }

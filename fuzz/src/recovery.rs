@@ -50,8 +50,8 @@ fn read(partition: &str) -> Files {
     files
 }
 
-/// Fuzzes log recovery. The first bytes select the partition, recovery point, log start offset and whether the shutdown
-/// was clean. The rest are edits.
+/// Fuzzes log recovery. The first bytes of the input select the partition, the recovery point, the log start offset and
+/// whether the shutdown was clean. The remaining bytes describe edits to the partition's files.
 pub fn recovery(data: &[u8]) {
     let mut take = FuzzInput(data);
     let choice = usize::from(take.read_u8()) % PARTITIONS.len();
@@ -123,8 +123,8 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
             None,
             "the segments contain a batch at or after offset {at} that no read returned"
         );
-        // Compaction may have removed the last records of the second-to-last segment, and truncation those of the last
-        // segment.
+        // Reads may stop before the log end offset in a compacted log: compaction may have removed the last records of
+        // the second-to-last segment, and truncation may have removed the records of the last segment.
         let was_compacted = options.config.compact || log.log_end() <= options.first_dirty_offset;
         let is_gap = was_compacted || at == log.log_start();
         assert!(at >= log.log_end() || is_gap, "reads stop at offset {at}, but the log ends at {}", log.log_end());

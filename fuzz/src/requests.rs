@@ -1,8 +1,9 @@
-//! Structure-aware fuzzing of a node: well-formed requests of every API, with extreme field values.
-//!
-//! A node is formatted at random feature levels, receives [`REQUESTS`] requests on its broker and controller listeners,
-//! and restarts in between and at the end. No request may stop it, keep it from starting, or break its metrics page.
-//! Requests are generated from `wire-protocol/rpc.txt`, so a new API or field is covered without a change here.
+//! Structure-aware fuzzing of a node: sends well-formed requests of every API, with some fields set to extreme
+//! (boundary or oversized) values.
+//! A node is formatted at random feature levels and receives [`REQUESTS`] requests on its broker and controller
+//! listeners. It is restarted between requests and at the end. No request may stop the node, prevent it from
+//! restarting, or break its metrics page. Requests are generated from `wire-protocol/rpc.txt`, so a new API or field is
+//! covered without a change here.
 
 mod schema;
 mod values;
@@ -36,12 +37,12 @@ const SECOND_LOG_DIR: &str = "/e";
 const BROKER_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 
-/// Requests without extreme values that create topics, coordinators and a producer.
+/// Ordinary requests that create topics, coordinators and a producer. They give the fuzzer valid state to start from.
 const SETUP_REQUESTS: &str =
     "CreateTopics CreateTopics FindCoordinator FindCoordinator FindCoordinator InitProducerId Produce Produce";
 
-/// Sequences of APIs, or of parts of their names, in the order in which a client sends them. An input mostly follows
-/// one of them, which reaches deeper states than a uniform mix.
+/// Typical request sequences, in the order in which a real client sends them. Each word is an API name or part of one.
+/// A fuzz input mostly follows one sequence, because that reaches deeper states than picking APIs uniformly at random.
 const API_SEQUENCES: [&str; 9] = [
     "",
     "JoinGroup JoinGroup SyncGroup Heartbeat OffsetCommit OffsetFetch Groups OffsetDelete LeaveGroup",
@@ -54,8 +55,9 @@ const API_SEQUENCES: [&str; 9] = [
     "CreateDelegationToken Token Acls Quotas Scram IncrementalAlterConfigs GetTelemetry PushTelemetry UpdateFeatures",
 ];
 
-/// Fuzzes a node with generated requests. The input has four bytes that seed the node, then four for each request. If
-/// the first byte is even, the request seeds depend on the whole input, so that every mutation gives new requests.
+/// Fuzzes a node with generated requests. The first four bytes of the input are the random seed for the node, and each
+/// further four bytes are the seed for one request. If the first byte is even, each request's seed also depends on the
+/// whole input, so that any mutation changes all requests.
 pub fn requests(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("the runtime should build");
@@ -102,7 +104,7 @@ fn choose_api(part: &str, rng: &mut SeededRng) -> ApiKey {
     *candidates[rng.below(candidates.len() as u64) as usize]
 }
 
-/// The state that survives a restart.
+/// The state of a fuzz run that is kept when the node restarts.
 struct FuzzRun<'a> {
     runtime: &'a Runtime,
     disk: FaultyMemDisk,
@@ -198,7 +200,8 @@ impl<'a> FuzzRun<'a> {
         self.start()
     }
 
-    /// Sends a request in which one value in `extreme_one_in` is extreme. If `extreme_one_in` is `None`, sends a setup request.
+    /// Generates and sends one request. On average, one in `extreme_one_in` of its fields gets an extreme value. If
+    /// `extreme_one_in` is `None`, sends an ordinary request that sets up state.
     fn send(&mut self, node: &mut Node, api: ApiKey, extreme_one_in: Option<u64>, mut rng: SeededRng) {
         let versions = api.stable_versions().expect("the API should be supported");
         let older = rng.below(versions.len() as u64) as i16 * i16::from(extreme_one_in.is_some() && rng.below(2) == 0);
@@ -258,7 +261,8 @@ impl<'a> FuzzRun<'a> {
     }
 }
 
-/// Connects to a listener. On the broker listener the client authenticates, which delegation tokens require.
+/// Connects to a listener. On the broker listener, the client also authenticates, because the delegation token APIs
+/// require an authenticated client.
 fn connect(node: &mut SteppedNode, port: u16) -> SteppedConnection {
     let mut connection =
         node.connect_to_port(port, ([127, 0, 0, 1], 4242).into()).expect("the port should have a listener");

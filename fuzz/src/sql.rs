@@ -7,13 +7,13 @@ use std::sync::LazyLock;
 
 /// The memory allowance for a statement's syntax tree and plan, per input byte.
 const MEMORY_PER_INPUT_BYTE: usize = 16 << 10;
-/// The memory that the limits of the Postgres dialect allow one query.
+/// The most memory that one query can use within the limits of the Postgres dialect.
 const POSTGRES_QUERY: usize = 4 << 30;
-/// The stack size of a service thread, which the nesting limits are chosen for.
+/// The stack size of a service thread in production. The SQL nesting limits are chosen to fit this stack.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Fuzzes a script in the streaming dialect. Every declaration that it creates must be parsable again, because it is
-/// stored.
+/// Fuzzes a script in the streaming SQL dialect. The declaration of each source that the script creates must parse
+/// again, because the catalog is stored as these declarations and restored from them.
 pub fn sql(data: &[u8]) {
     let Ok(script) = std::str::from_utf8(data) else { return };
     let mut catalog = sql_planner::Catalog::new(|| 0);

@@ -17,7 +17,8 @@ pub fn properties(data: &[u8]) {
     with_heap_limit(data.len(), (4 << 20) + 256 * data.len(), || drop(NodeConfig::from_properties(&parsed)));
 }
 
-/// Fuzzes metrics that a client pushes. Only the labels of one data point may be held in memory.
+/// Fuzzes the parser for metrics that a client pushes. The parser may hold the labels of only one data point in memory
+/// at a time.
 pub fn client_metrics(data: &[u8]) {
     let mut labels = 0;
     let read = with_heap_limit(data.len(), 0, || read_points(data, |point| labels += point.labels.len()));

@@ -25,7 +25,8 @@ pub fn message(data: &[u8]) {
     let mut version = || codec.min_version + (i32::from(take.read_u8()) % span) as i16;
     let (version, other) = (version(), version());
     check(codec, version, take.0);
-    // Another version may lack a field, which must cause an error and not a panic.
+    // Re-encoding in another version may fail because that version lacks a field. The failure must be an error, not a
+    // panic.
     if let Ok(Ok(written)) = with_heap_limit(take.0.len(), 0, || (codec.transcode)(take.0, version, other)) {
         check(codec, other, &written);
     }

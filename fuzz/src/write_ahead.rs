@@ -1,8 +1,7 @@
-//! Fuzzes write-ahead log replay, on a log directory whose write-ahead file is edited and whose segments have lost
+//! Fuzzes write-ahead log replay. The input edits the write-ahead file of a log directory whose segments have lost
 //! unsynced data.
-//!
-//! The file is either replayed or rejected, and a second replay changes nothing. Unless a checksum was fixed after an
-//! edit, a segment contains only bytes that were written to it.
+//! Replay must either apply or reject the file, and a second replay must change nothing. Afterward, each segment must
+//! contain only bytes that were once written to it, unless the fuzzer recomputed a checksum to hide an edit.
 
 use crate::files::{as_dyn_disk, write};
 use crate::heap::with_heap_limit;
@@ -18,10 +17,11 @@ use std::sync::{Arc, OnceLock};
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const ROOT: &str = "/d";
-/// The number of logs: more than would be synced individually.
+/// The number of partition logs. It is high enough that a group commit uses the write-ahead file instead of syncing
+/// each log individually.
 const LOGS: usize = 4;
-/// The number of group commits. Space is reclaimed twice between them, so both areas contain blocks of several
-/// generations.
+/// The number of group commits written to the write-ahead file. The file's space is reclaimed twice during these
+/// commits, so both of its areas contain blocks from several generations.
 const GROUP_COMMITS: usize = 9;
 const WAL_AREA_BYTES: u64 = 128 << 10;
 const MAX_EDITS: usize = 8;
@@ -32,7 +32,8 @@ const ALIGN: usize = 4_096;
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-/// The full contents of the log directory before one of its logs was truncated, and at the power loss.
+/// Two snapshots of all files in the log directory: one taken before a log was truncated, and one taken at the power
+/// loss.
 struct LogDirSnapshots {
     before_truncation: Files,
     at_power_loss: Files,
@@ -152,7 +153,8 @@ pub fn write_ahead(data: &[u8]) {
             assert_no_invented_bytes(path, bytes, &files);
         });
     }
-    // Simulate a crash just before the file was removed: everything in it is already applied.
+    // Simulate a crash after replay but before the write-ahead file was removed. Its contents are already applied, so a
+    // second replay must change nothing.
     if !is_marked_stale && let Some(bytes) = files.get(&wal_path()) {
         write(&disk, &wal_path(), bytes);
         replay(&disk, Path::new(ROOT)).expect("a second replay should succeed");
@@ -164,8 +166,9 @@ fn wal_path() -> PathBuf {
     Path::new(ROOT).join(WRITE_AHEAD_FILE)
 }
 
-/// Asserts that each byte of a segment was there before replay or was once written there. A hole may precede the
-/// replayed data if an edit removed synced bytes.
+/// Asserts that replay put no foreign bytes into a segment: each byte must match the segment before replay or an
+/// earlier version of it. Zeros are also allowed before the replayed data, because an edit may have removed synced
+/// bytes and left a hole.
 fn assert_no_invented_bytes(path: &Path, bytes: &[u8], found: &Files) {
     let versions =
         [found, &cached_snapshots().before_truncation, &cached_snapshots().at_power_loss].map(|files| files.get(path));
@@ -198,7 +201,7 @@ fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
         return false;
     }
     let Some(bytes) = files.get_mut(&wal_path()) else { return false };
-    // Most of the file is zeros, so pick a block or slot and a position near its start.
+    // Most of the write-ahead file is zeros, so aim the edit near the start of a block or control slot.
     let start = which % (bytes.len() / ALIGN).max(1) * ALIGN;
     let at = (start + at % ALIGN).min(bytes.len());
     match op % 8 {
@@ -214,7 +217,8 @@ fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
     false
 }
 
-/// Fixes the checksum of the block or control slot at the start of `bytes`. Returns whether there is one.
+/// Recomputes the checksum of the block or control slot at the start of `bytes`. Returns `false` if `bytes` starts with
+/// neither.
 fn fix_checksum(bytes: &mut [u8]) -> bool {
     if bytes.starts_with(b"thalctl1") && bytes.len() >= 36 {
         let sum = crc32c(&bytes[..32]);

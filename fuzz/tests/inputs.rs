@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The number of mutated inputs per target, in addition to its seeds.
 const DEFAULT_INPUT_COUNT: usize = 300_000;
-/// Targets that recover logs, start a node or parse schemas for each input. They get fewer inputs and start first.
+/// The slow targets, which recover a log, start a node or parse a schema for each input. They get fewer inputs and are
+/// started first.
 const SLOW_TARGETS: [(&str, usize); 10] = [
     ("requests", 2_000),
     ("write_ahead", 60_000),
@@ -29,7 +30,8 @@ const SLOW_TARGETS: [(&str, usize); 10] = [
 const INPUT_COUNT_ENV: &str = "THALWEG_FUZZ_INPUTS";
 /// The flag that runs a single target. It is followed by the target name and the path of the progress file.
 const RUN_FLAG: &str = "--run";
-/// The stack size in KiB. It is a tenth of a node thread's, so that input-controlled recursion crashes here.
+/// The stack size in KiB. It is a tenth of a node thread's stack, so that recursion whose depth depends on the input
+/// overflows the stack in this test.
 const STACK_KIB: u32 = 1024;
 /// The CPU time limit in seconds. It is many times what a target needs, so it catches infinite loops without failing on
 /// a busy machine.

@@ -1,8 +1,7 @@
 //! `cargo xtask bench`: builds the release binary and the load generators, and runs the benchmarks described in
 //! `bench/README.md`.
-//!
-//! The regression gate counts instructions in the faster-to-compile build that the conformance tests use, so that CI
-//! only builds once.
+//! The performance regression check counts CPU instructions. It uses the same faster-to-compile build as the
+//! conformance tests instead of the release build, so that CI only has to build once.
 
 use crate::process;
 use crate::steps::Steps;
@@ -36,8 +35,8 @@ pub(crate) fn check_regressions(steps: &Steps<'_>) {
     steps.test("gate", &command.iter().map(String::as_str).chain(["--gate"]).collect::<Vec<_>>());
 }
 
-/// Returns the command for the load tool and the node that it starts, each from the given profile. The environment can
-/// override the node binary.
+/// Returns the command that runs the load generator built with `load_profile` against the node built with
+/// `node_profile`. An environment variable can override the node binary.
 fn command(root: &Path, load_profile: &str, node_profile: &str) -> [String; 3] {
     let node = std::env::var("THALWEG_CONFORMANCE_BINARY")
         .unwrap_or_else(|_| binary_path(root, node_profile, "thalweg").display().to_string());

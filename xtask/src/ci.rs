@@ -10,7 +10,7 @@ const CARGO_DENY_VERSION: &str = "0.20.2";
 /// The directory where cargo-deny is cached between runs, relative to the workspace root.
 const CARGO_DENY_DIR: &str = "target/tools/cargo-deny";
 
-/// Runs all checks and tests, and then the deterministic performance gate with nothing else running.
+/// Runs all checks and tests. Then runs the deterministic performance regression check, while nothing else is running.
 pub(crate) fn run(root: &Path) -> Result<(), String> {
     let steps = Steps::new(root);
     if let Err(reason) = run_static_checks(&steps) {
@@ -40,8 +40,9 @@ fn run_code_checks(steps: &Steps<'_>) -> Result<(), String> {
     libraries::check(steps)
 }
 
-/// Checks licenses, sources and bans. Skips `advisories`: its database is a git repository, which a machine that only
-/// reaches package registries cannot fetch, and a check against a changing database could fail an unchanged tree.
+/// Runs the cargo-deny checks for licenses, sources and bans. Skips `advisories` for two reasons: its database is a git
+/// repository, which a machine that only reaches package registries cannot fetch, and a database update could fail the
+/// check without any code change.
 fn run_cargo_deny(steps: &Steps<'_>) -> Result<(), String> {
     let binary = ensure_cargo_deny(steps)?;
     steps.run("deny", &[&binary, "--all-features", "check", "bans", "licenses", "sources"])

@@ -4,7 +4,8 @@
 use conformance::error::TestError;
 use conformance::external_tools;
 
-/// A client script to copy next to the Node packages. Any one will do.
+/// The name of one Node client script. Requesting any script installs the Node packages, so it does not matter which
+/// one this is.
 const NODE_SCRIPT: &str = "peer.mjs";
 
 /// A package manager's name and the function that downloads its packages.
@@ -18,7 +19,8 @@ const DOWNLOADS: [Fetch; 5] = [
     ("go", fetch_go_modules),
 ];
 
-/// Downloads everything. An unavailable peer is not an error here; the tests that need it report it.
+/// Downloads all third-party clients and tools. A failed download is not an error here; the tests that need the tool
+/// report it.
 pub(crate) fn run() {
     std::thread::scope(|scope| {
         for (manager, fetch) in DOWNLOADS {

@@ -17,10 +17,12 @@ const PARALLEL_TARGETS: usize = 2;
 const FUZZ_DIR: &str = "target/fuzz";
 /// The maximum input size in bytes. Longer inputs exercise nothing new.
 const MAX_INPUT_BYTES: u32 = 16 * 1024;
-/// The stack size in KiB. It is a tenth of a node thread's, so that input-controlled recursion crashes here.
+/// The stack size in KiB. It is a tenth of a node thread's stack, so that recursion whose depth depends on the input
+/// overflows the stack during fuzzing.
 const STACK_KIB: u32 = 1024;
 
-/// The flags that cargo-fuzz passes to rustc without a sanitizer: count edges and trace comparison operands.
+/// The rustc flags that cargo-fuzz would use without a sanitizer. They instrument the code to count control flow edges
+/// and trace comparison operands.
 const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares --cfg fuzzing";
@@ -104,7 +106,7 @@ fn build(root: &Path) -> Result<PathBuf, String> {
     let host = process::output(root, &["rustc", "--version", "--verbose"])?;
     let host =
         host.lines().find_map(|line| line.strip_prefix("host: ")).ok_or("rustc did not print its host triple")?;
-    // With `--target`, the flags do not apply to build scripts, which do not link libFuzzer.
+    // Pass `--target` so that Cargo does not apply the coverage flags to build scripts, which do not link libFuzzer.
     let manifest = ["cargo", "build", "--release", "--manifest-path", "fuzz/fuzz_targets/Cargo.toml"];
     let command = [&manifest[..], &["--target-dir", FUZZ_DIR, "--target", host]].concat();
     process::run_with_env(root, &command, &[("RUSTFLAGS", FLAGS)])?;
@@ -158,7 +160,7 @@ mod tests {
     use super::decode_hex;
 
     #[test]
-    fn seeds_are_hex() {
+    fn decode_hex_accepts_valid_hex_and_rejects_malformed_input() {
         assert_eq!(decode_hex("00ff7a"), Some(vec![0, 255, 0x7a]));
         assert_eq!(decode_hex(""), Some(Vec::new()));
         assert_eq!(decode_hex("0"), None);

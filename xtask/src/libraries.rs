@@ -21,14 +21,15 @@ const PUBLISHED_CRATES: [&str; 11] = [
 
 /// The guide page whose first `toml` block and first `rust` block make up the starter project.
 const STARTER_PAGE: &str = "rust.md";
-/// The location of the repository in the starter project's manifest.
+/// The relative path by which the starter project's `Cargo.toml` in the guide refers to the Thalweg repository.
 const CHECKOUT_PATH: &str = "../thalweg/";
 
 /// Builds the API documentation with warnings denied, packages the libraries, and compiles the starter project.
 pub(crate) fn check(steps: &Steps<'_>) -> Result<(), String> {
     let doc = ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--workspace", "--no-deps", "--lib"];
     steps.run_low_priority("API documentation", &doc)?;
-    // Verification would compile the same sources as the starter project does.
+    // Pass `--no-verify`, because verifying the packages would compile the same sources that the starter project
+    // compiles anyway.
     let mut package = vec!["cargo", "package", "--quiet", "--allow-dirty", "--no-verify"];
     package.extend(["--target-dir", "target/libraries"]);
     package.extend(PUBLISHED_CRATES.iter().flat_map(|name| ["--package", name]));

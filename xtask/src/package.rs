@@ -18,7 +18,8 @@ const OUT_DIR: &str = "target/package";
 /// The directory where the compiler and linker are cached between runs, relative to the workspace root.
 const TOOLCHAIN_DIR: &str = "target/tools/builder";
 
-/// Each architecture's Debian name, which container images also use, and its Rust target.
+/// The supported architectures, each as its Debian name and its Rust target triple. Container images use the Debian
+/// name too.
 const ARCHITECTURES: [(&str, &str); 2] =
     [("amd64", "x86_64-unknown-linux-musl"), ("arm64", "aarch64-unknown-linux-musl")];
 

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::JoinHandle;
 
-/// Creates a command without the variables that `cargo run` set for this program. ring's build script watches them, so
-/// alternating between `cargo xtask` and `cargo build` would recompile it and all its dependents.
+/// Creates a command without the environment variables that `cargo run` set for xtask itself. The build script of the
+/// `ring` crate watches these variables. If they were inherited, alternating between `cargo xtask` and `cargo build`
+/// would recompile `ring` and everything that depends on it.
 pub(crate) fn command(binary: &str) -> Command {
     let mut command = Command::new(binary);
     let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");

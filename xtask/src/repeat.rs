@@ -1,7 +1,6 @@
-//! `cargo xtask test --repeat N [--under-load] ..`: runs the same tests repeatedly and lists which failed in which
-//! runs.
-//!
-//! A flaky test says nothing about the change under test. This finds such tests before their results are trusted.
+//! `cargo xtask test --repeat N [--under-load] ..`: runs the same tests repeatedly and lists which tests failed in
+//! which runs.
+//! Use it to find flaky tests, whose failures say nothing about the change under test.
 
 use crate::process;
 use std::collections::BTreeMap;
@@ -65,7 +64,8 @@ fn plan(args: &[String]) -> Result<Plan<'_>, String> {
     if plan.runs == 0 { Err(USAGE.to_owned()) } else { Ok(plan) }
 }
 
-/// Returns the failed test or crashed runner that an output line reports. The line may be prefixed with a step name.
+/// Returns the name of the failed test or crashed test runner that a line of output reports, if any. The line may be
+/// prefixed with a step name.
 fn failed(line: &str) -> Option<&str> {
     if line.ends_with("counted as one failure") {
         return Some(line);
@@ -123,7 +123,7 @@ mod tests {
     use super::{Failures, Plan, close, failed, plan, record_failure};
 
     #[test]
-    fn other_arguments_are_passed_to_each_run() {
+    fn repeat_passes_its_remaining_arguments_to_each_test_run() {
         let args = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let line = args("conformance --repeat 3 kill_9 --under-load");
         assert_eq!(plan(&line), Ok(Plan { runs: 3, under_load: true, tests: vec!["conformance", "kill_9"] }));

@@ -22,7 +22,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) root: &'a Path,
     test_counts: Mutex<TestCounts>,
     timings: Mutex<Vec<StepTiming>>,
-    /// The number of [`Steps::in_parallel`] calls in progress.
+    /// The number of [`Steps::run_in_parallel`] calls in progress.
     active_parallel_calls: AtomicUsize,
 }
 
@@ -54,8 +54,8 @@ impl<'a> Steps<'a> {
         self.run(name, &[&["nice", "-n", "10"], command].concat())
     }
 
-    /// Runs tests and totals their results. A runner that fails without a failing test, such as by a compile error or
-    /// crash, counts as one failure.
+    /// Runs a test command and adds its results to the totals. If the command fails without reporting a failed test,
+    /// for example because of a compile error or a crash, that counts as one failure.
     pub(crate) fn test(&self, name: &str, command: &[&str]) {
         let mut tally = TestCounts::default();
         match self.run_timed(name, command, &mut |line| tally.read(line)) {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_step_is_an_error_and_failing_tests_are_counted() {
+    fn failing_build_step_or_crashed_test_runner_fails_the_run() {
         let steps = Steps::new(Path::new("."));
         assert_eq!(steps.run("good", &["true"]), Ok(()));
         assert!(steps.run("bad", &["false"]).is_err());
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_steps_both_run_and_are_reported() {
+    fn parallel_steps_each_return_their_own_result_and_timing() {
         let steps = Steps::new(Path::new("."));
         let run = |name, command: &[&str]| steps.run(name, command);
         let (one, other) = steps.run_in_parallel(|| run("one", &["true"]), || run("other", &["false"]));

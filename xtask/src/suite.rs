@@ -6,8 +6,8 @@ use crate::process;
 use crate::steps::Steps;
 use std::path::{Path, PathBuf};
 
-/// A fixed seed, so that property tests try the same cases each time, like the fuzz targets. Plain `cargo test` tries
-/// different ones.
+/// The environment setting that fixes the proptest seed, so that `cargo xtask test` tries the same cases on every run.
+/// Plain `cargo test` tries different cases each time.
 const PROPTEST_SEED_ENV: &str = "PROPTEST_RNG_SEED=44";
 
 /// The profile that optimizes the hot code of the node and the simulator.
@@ -15,8 +15,8 @@ pub(crate) const TEST_PROFILE: &str = "testing";
 /// The fully optimized profile, for long simulator runs and timed workloads.
 pub(crate) const RELEASE_PROFILE: &str = "release";
 
-/// The node and its test drivers. Every optimized build names the same packages, because feature unification depends on
-/// the set; a different set would recompile most crates.
+/// The packages of the node and of the programs that test it. Every optimized build must name exactly these packages:
+/// Cargo unifies features across the named packages, so a different set would recompile most crates.
 const PACKAGES: [&str; 7] = [
     "--package=thalweg",
     "--package=thalweg-sql",
@@ -27,12 +27,12 @@ const PACKAGES: [&str; 7] = [
     "--package=bench",
 ];
 
-/// The executables of those packages that the tests with real clients need.
+/// The executables from [`PACKAGES`] that the tests with real clients need.
 const EXECUTABLES: [&str; 5] =
     ["--bin=thalweg", "--bin=thalweg-sql", "--bin=conformance", "--bin=crash", "--bin=bench"];
 
-/// A scenario that runs one of the crates' own tests, and so must come after them. Any earlier, it would time out
-/// waiting for the compiler.
+/// The conformance scenario that must run last. It invokes one of the workspace's own tests through Cargo, so if it ran
+/// before those tests were compiled, it would time out waiting for the compiler.
 const RUN_LAST_SCENARIO: &str = "every_api_and_version_responds_as_kafka_does";
 
 /// Runs the tests named in `args`, or all by default: `workspace`, or one of `sim`, `fuzz`, `conformance` and `crash`
@@ -64,9 +64,10 @@ pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
     steps.run("build", &[&["cargo", "build", "--profile", TEST_PROFILE], &PACKAGES[..], &EXECUTABLES[..]].concat())
 }
 
-/// Builds the node and runs every test in two parallel tracks of similar duration. One runs `checks` and the crates'
-/// own tests. The other builds the node, runs the conformance tests, which mostly wait, and then runs the crash tests
-/// alongside the simulator. An error from `checks` only stops its own track.
+/// Builds the node and runs every test, in two parallel tracks of similar duration:
+/// - The first track runs `checks` and then the crates' own tests. An error from `checks` stops only this track.
+/// - The second track builds the node, runs the conformance tests (which use little CPU), and then runs the crash tests
+///   alongside the simulator.
 pub(crate) fn run_all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     let harness_tests = || {
         steps.run_in_parallel(|| build(steps), || fetch_external_tools(steps)).0.map(|()| {
@@ -124,8 +125,8 @@ fn run_harness(steps: &Steps<'_>, rig: &str, args: &[&str]) {
     run_harness_as_step(steps, rig, rig, args);
 }
 
-/// Runs the conformance harness as two processes that share its scenarios, because clients and nodes mostly wait for
-/// each other.
+/// Runs the conformance harness as two processes that divide its scenarios between them. This is faster than one
+/// process, because a scenario's clients and nodes spend most of their time waiting for each other.
 fn run_conformance_sharded(steps: &Steps<'_>) {
     let dir = steps.root.join(format!("target/shared-{}", std::process::id()));
     if let Err(error) = std::fs::create_dir_all(&dir) {

@@ -3,7 +3,8 @@
 //! Each skipped test is listed with its reason. In CI a skip is a failure, so a green run means that everything ran.
 //! Failures are repeated before the summary, because a CI service may keep only the end of the output.
 
-/// The number of lines repeated per failure. The next constant limits the total.
+/// The maximum number of output lines per failed test that are printed again before the summary. [`MAX_FAILURE_LINES`]
+/// limits the total for all failures.
 const LINES_PER_FAILURE: usize = 12;
 const MAX_FAILURE_LINES: usize = 120;
 
@@ -16,13 +17,13 @@ pub(crate) struct TestCounts {
     pub(crate) skipped: Vec<String>,
     /// The first lines of each failure.
     failures: Vec<String>,
-    /// How many more lines may belong to the last failure.
+    /// How many more output lines may still be captured as part of the most recent failure.
     failure_lines_left: usize,
 }
 
 impl TestCounts {
-    /// Parses one line of runner output: cargo's results and ignored tests, which the conformance harness prints in the
-    /// same format.
+    /// Parses one line of test runner output, and counts the results and ignored tests that it reports. Cargo and the
+    /// conformance harness use the same format.
     pub(crate) fn read(&mut self, line: &str) {
         self.capture_failure(line);
         if let Some((_, counts)) = line.split_once("test result: ") {
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn harness_and_cargo_failures_keep_their_reasons() {
+    fn failure_reasons_are_captured_from_harness_and_cargo_output() {
         let rig = ["test kill_9 ... FAILED (3.2 s): 5 records are lost", "    its files: here"];
         let cargo = ["test a::b ... FAILED", "thread 'a::b' (7) panicked at a.rs:1:1:", "1 is not 2"];
         let lines =
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn unrelated_lines_are_ignored() {
+    fn output_lines_without_test_totals_do_not_change_counts() {
         assert_eq!(read(&["running 3 tests", "test a::b ... ok", "12 passed"]), TestCounts::default());
     }
 }

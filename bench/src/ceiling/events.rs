@@ -1,4 +1,4 @@
-//! The ceiling with one event loop.
+//! The event loop variant of the ceiling (the minimal reference broker): one thread serves all connections.
 
 use super::log::Broker;
 use super::session::{Fetch, RequestOutcome, Session};
@@ -13,8 +13,8 @@ use std::sync::Arc;
 const EVENTS: usize = 1024;
 /// The epoll token of the listener.
 const LISTENER: u64 = u64::MAX;
-/// The maximum fetch size. A slice this small is copied after its header, which is cheaper than sendfile; larger ones
-/// are never requested from the event loop.
+/// The maximum number of record bytes that the event loop returns for one fetch. The records are copied into the
+/// response buffer, which is cheaper than sendfile at this size. The benchmark never requests more from the event loop.
 const MAX_COPY_BYTES: usize = 64 << 10;
 
 struct Connection {

@@ -1,5 +1,5 @@
-//! The minimum work of a follower catching up, without a broker: one thread sends a file's bytes over loopback, and
-//! another writes them to disk in chunks.
+//! Simulates the minimum work that a follower must do to catch up, without running a broker. One thread sends a file's
+//! bytes over loopback, and another thread writes them to disk in chunks.
 
 use crate::load::background_clients::pause;
 use conformance::error::{ErrorContext, TestError};
@@ -10,7 +10,8 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// The number of bytes per writeback. With fewer, the disk cannot reach a follower's rate.
+/// The number of bytes written back to disk at a time. With smaller chunks, the disk cannot keep up with the rate at
+/// which a follower replicates.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Copies `bytes` at `rate` MB/s to a file in `dir`, syncs it, and removes it.

@@ -15,7 +15,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The maximum size of one append. Larger ones cost several times as much in a VM's page cache.
+/// The maximum number of bytes appended in one write. In a VM, larger writes to the page cache cost several times as
+/// much.
 const APPEND_BYTES_MAX: usize = 64 << 10;
 /// IOV_MAX.
 const MAX_IO_SLICES: usize = 1024;
@@ -49,10 +50,10 @@ pub struct Partition {
 
 #[derive(Default)]
 struct Inner {
-    /// The reserved bytes and offsets.
+    /// The number of file bytes reserved for batches, including batches that are not written yet.
     bytes: u64,
     next: i64,
-    /// The written bytes and offsets, which consumers may see.
+    /// The number of file bytes that have been written and are visible to consumers.
     written_bytes: u64,
     high_watermark: i64,
     /// The first offset and the position of each batch.
@@ -76,7 +77,7 @@ impl Broker {
         Ok(Broker { disk, port, data, topics: Mutex::default(), wal: Mutex::new((wal, 0)) })
     }
 
-    /// Creates a topic's files, or those of its additional partitions.
+    /// Creates a topic with one log file per partition. If the topic exists, creates only the missing partitions.
     pub fn create(&self, name: &[u8], partitions: i32) -> Result<(), TestError> {
         let text = String::from_utf8_lossy(name);
         let mut topic_partitions = self.topic(name).map(|topic| topic.partitions.clone()).unwrap_or_default();
@@ -124,7 +125,8 @@ impl Broker {
         self.sync_and_publish(batches)
     }
 
-    /// Writes the pending batches. This is the first half of [`Broker::commit`] when it syncs.
+    /// Writes the pending batches without syncing them. When syncing is enabled, this is the first step of
+    /// [`Broker::commit`].
     pub fn write(&self, buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
         if self.disk == Disk::Discard { Ok(()) } else { append(buffer, batches) }
     }

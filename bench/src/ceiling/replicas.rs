@@ -129,7 +129,7 @@ mod tests {
     use conformance::process::CLIENT_DEADLINE;
 
     #[test]
-    fn bare_replicas_accept_only_valid_batches_and_clean_up() {
+    fn minimal_replication_counts_only_valid_batches_and_deletes_its_files() {
         let name = |id| format!("thalweg-bare-replica-{}-{id}", std::process::id());
         let paths = [1, 2, 3].map(|id| std::env::temp_dir().join(name(id)));
         let mut batch = batch::batch(1_000, 100);

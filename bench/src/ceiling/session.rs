@@ -22,9 +22,9 @@ const SUPPORTED_APIS: [(i16, i16, i16); 8] =
 
 /// The result of handling a frame, in addition to the bytes in [`Session::output`].
 pub enum RequestOutcome {
-    /// Nothing else to send.
+    /// The response needs no bytes other than those in the session's output buffer.
     Done,
-    /// File bytes that follow what is in `output`.
+    /// A range of a log file that must be sent after the bytes in the session's `output` buffer.
     FileRange {
         /// The partition whose file to read.
         partition: Arc<Partition>,
@@ -114,7 +114,8 @@ impl Session {
         self.handle_request(frame).map(Some)
     }
 
-    /// Makes the received batches as durable as this ceiling is configured to. Call this before sending `output`.
+    /// Stores the received batches, and syncs them if the configured disk mode requires it. Call this before sending
+    /// the responses in `output`.
     pub fn commit(&mut self) -> Result<(), TestError> {
         self.broker.commit(&self.buffer, &mut self.pending_batches)
     }
@@ -218,7 +219,8 @@ impl Session {
         Some(RequestOutcome::FileRange { partition: Arc::clone(&fetch.partition), file_position: from, length })
     }
 
-    /// Handles all unmeasured requests, and the one small measured request: Metadata for no topics.
+    /// Handles the requests that the benchmark does not measure. Also handles Metadata requests with an empty topic
+    /// list, which it does measure.
     fn handle_other_request(
         &mut self,
         key: i16,

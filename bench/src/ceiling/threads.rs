@@ -1,4 +1,4 @@
-//! The ceiling with one blocking thread per connection.
+//! The threaded variant of the ceiling (the minimal reference broker): each connection has its own blocking thread.
 
 use super::Disk;
 use super::log::{Broker, PendingBatch};
@@ -65,7 +65,8 @@ trait BlockingConnection: Read + Write {
     fn send_file_range(&mut self, bytes: &[u8], file: &File, from: u64, length: usize) -> Result<bool, TestError>;
 }
 
-/// Syncs while the connection keeps receiving. Everything written in the meantime shares the next sync.
+/// Syncs written batches in the background while the connection keeps receiving requests. All batches written during
+/// one sync are covered by the next sync.
 #[derive(Default)]
 struct BackgroundSyncer {
     queue: Mutex<Queue>,
@@ -102,8 +103,9 @@ impl BackgroundSyncer {
         }
     }
 
-    /// Returns whether to hand these batches to the syncer. A single batch is synced on the receiving thread unless
-    /// others are in flight, because a handoff costs more than it saves.
+    /// Returns whether `batches` batches should be synced by the background thread. If there is only one batch and the
+    /// background thread is idle, the receiving thread syncs the batch itself, because the handoff would cost more than
+    /// it saves.
     fn should_offload(&self, batches: usize) -> bool {
         let queue = lock(&self.queue);
         batches > 1 || (batches > 0 && (queue.busy || !queue.pending_batches.is_empty()))
@@ -170,7 +172,7 @@ fn receive_loop(
 }
 
 impl BlockingConnection for TcpStream {
-    /// Sends in as few TCP segments as the kernel allows.
+    /// Sends `bytes` and then the file range, in as few TCP segments as the kernel allows.
     fn send_file_range(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, TestError> {
         let flags = if length > 0 { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
         if !rustix::net::send(&*self, bytes, flags).is_ok_and(|sent| sent == bytes.len()) {
@@ -190,7 +192,8 @@ impl BlockingConnection for TcpStream {
 }
 
 impl BlockingConnection for StreamOwned<ServerConnection, TcpStream> {
-    /// Copies the file through this process, since only it has the TLS keys.
+    /// Sends `bytes` and then the file range. The file data is copied through user space, because the kernel does not
+    /// have the TLS keys.
     fn send_file_range(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, TestError> {
         let mut sent = self.write_all(bytes);
         let mut buffer = vec![0; length.min(TLS_CHUNK_BYTES)];

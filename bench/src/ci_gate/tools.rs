@@ -57,7 +57,8 @@ impl Profiler {
         }
     }
 
-    /// Returns the number of requests that gives an accurate per-request count within a few seconds.
+    /// Returns how many requests to send under this tool: enough for an accurate per-request count, but few enough to
+    /// finish in seconds.
     pub fn requests(self) -> usize {
         match self {
             Profiler::Strace => 1_000,

@@ -1,5 +1,5 @@
-//! Bystanders: clients that keep sending one request at a time while a broker runs a large operation for another
-//! client.
+//! Background clients ("bystanders"), which measure how a large operation affects other clients. Each sends one request
+//! at a time for as long as the operation runs.
 
 use super::stats::LoadStats;
 use crate::connection::Connection;
@@ -9,7 +9,7 @@ use conformance::process::now;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A request that a bystander sends repeatedly.
+/// A request that a background client sends repeatedly.
 pub struct BackgroundRequest {
     /// The request's name in error messages.
     pub name: &'static str,
@@ -21,7 +21,7 @@ pub struct BackgroundRequest {
 
 /// Returns a Produce request for one record with acks=all.
 pub fn single_produce(topic: &str) -> BackgroundRequest {
-    // Correlation id, topics, name, partitions, index.
+    // The error code follows the correlation ID, topic count, topic name, partition count and partition index.
     let error_code_position = 4 + 4 + 2 + topic.len() + 4 + 4;
     BackgroundRequest {
         name: "Produce",
@@ -30,7 +30,8 @@ pub fn single_produce(topic: &str) -> BackgroundRequest {
     }
 }
 
-/// Runs `work` while every bystander sends requests. Returns the result of `work` and each bystander's latencies.
+/// Runs `work` while each background client sends its request repeatedly. Returns the result of `work` and the
+/// latencies that each client measured.
 pub fn with_background_load<T>(
     address: &str,
     requests: &[BackgroundRequest],
@@ -51,7 +52,8 @@ pub fn with_background_load<T>(
     })
 }
 
-/// Sleeps for `time`. Pass it as the `work` of [`with_background_load`] to measure the bystanders' baseline latency.
+/// Sleeps for `time`. Pass this function as the `work` of [`with_background_load`] to measure the baseline latency of
+/// the background clients.
 #[expect(clippy::disallowed_methods, reason = "the node is measured in real time during the sleep")]
 pub fn pause(time: Duration) -> Result<(), TestError> {
     std::thread::sleep(time);

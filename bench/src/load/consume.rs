@@ -23,12 +23,14 @@ pub struct Fetched<'a> {
 
 /// Checks and parses a Fetch v11 response for one partition.
 pub fn fetched<'a>(reply: &'a [u8], topic: &str) -> Result<Fetched<'a>, TestError> {
-    // correlation id, throttle time, error, session, topics, name, partitions, index; then the error
+    // The partition's error code follows the correlation ID, throttle time, top-level error code, session ID, topic
+    // count, topic name, partition count and partition index.
     let error_at = 4 + 4 + 2 + 4 + 4 + 2 + topic.len() + 4 + 4;
     let errors = (reply.get(8..10), reply.get(error_at..error_at + 2));
     ensure(errors == (Some(&[0, 0]), Some(&[0, 0])), || format!("Fetch returned errors {errors:?}"))?;
     let high_watermark = int64(reply, error_at + 2).unwrap_or(0);
-    // high watermark, last stable offset, log start offset, aborted transactions (none), preferred replica, records
+    // The error code is followed by the high watermark, last stable offset, log start offset, aborted transactions
+    // (expected to be empty), preferred read replica and records.
     let aborted = int32(reply, error_at + 26).unwrap_or(0);
     ensure(aborted <= 0, || format!("expected no aborted transactions, got {aborted}"))?;
     let length = usize::try_from(int32(reply, error_at + 34).unwrap_or(0)).unwrap_or(0);
@@ -62,13 +64,14 @@ pub fn consume_repeatedly(
     Ok(counts)
 }
 
-/// The expected contents of a log: the one-record probe batch, followed only by copies of one batch.
+/// The expected contents of a partition: the single record that was written to check that the new topic is ready,
+/// followed by copies of one batch.
 pub struct ExpectedLog {
-    /// The checksum of the copies; `None` if a client built its own batches.
+    /// The checksum shared by all copies of the repeated batch, or `None` if a client library built the batches.
     pub crc: Option<u32>,
-    /// The number of copies.
+    /// The expected number of copies of the repeated batch.
     pub batches: Option<u64>,
-    /// The number of records, including the probe.
+    /// The expected number of records, including the one record that was written to check that the topic is ready.
     pub records: i64,
 }
 
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn fetch_response_is_parsed_and_error_code_fails() {
+    fn fetch_response_parser_rejects_error_codes_and_truncated_responses() {
         let bytes = fetch_response(0, b"abc");
         let found = fetched(&bytes, "t").expect("well-formed");
         assert_eq!((found.high_watermark, found.records), (9, &b"abc"[..]));
@@ -137,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn expected_count_includes_probe_record() {
+    fn expected_record_count_includes_topic_readiness_probe() {
         let expected = ExpectedLog::repeated_batch(&batch::records(3, 5), 4);
         assert_eq!((expected.records, expected.batches), (13, Some(4)));
     }

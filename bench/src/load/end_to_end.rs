@@ -12,7 +12,7 @@ use conformance::process::now;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-/// The time allowed for the consumer's fetch to arrive before the record does.
+/// How long the producer waits before sending a record, so that the consumer's Fetch request reaches the broker first.
 const FETCH_HEAD_START: Duration = Duration::from_micros(5);
 /// The consumer's fetch size in bytes.
 const FETCH_BYTES: i32 = 64 << 10;

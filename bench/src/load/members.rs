@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 const STABLE_DEADLINE: Duration = Duration::from_secs(60);
 /// The error codes returned while the coordinator's topic is being created.
 const COORDINATOR_NOT_READY_ERRORS: [i16; 3] = [14, 15, 16];
-/// Other members are joining, so the member must rejoin.
+/// The REBALANCE_IN_PROGRESS error code: other members are joining the group, so this member must rejoin.
 const REBALANCE_IN_PROGRESS: i16 = 27;
-/// A rebalance completed in the meantime.
+/// The ILLEGAL_GENERATION error code: a rebalance has completed since this member last joined the group.
 const ILLEGAL_GENERATION: i16 = 22;
 
-/// The size of the storm.
+/// The size and duration of the consumer group load.
 #[derive(Clone, Copy)]
 pub struct GroupLoadConfig {
     /// The number of groups.
@@ -29,7 +29,7 @@ pub struct GroupLoadConfig {
     pub phase_duration: Duration,
 }
 
-/// The work of all members together.
+/// The combined measurements of all group members.
 #[derive(Default)]
 pub struct GroupLoadStats {
     /// The time from the first JoinGroup until the last group was complete.
@@ -93,8 +93,8 @@ pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(),
     }
 }
 
-/// Runs `work` while a group has one member, passing it that member's Heartbeat request. The member then leaves, which
-/// fails if its session has expired.
+/// Joins `group` as its only member, runs `work`, and then leaves the group. `work` receives the member's encoded
+/// Heartbeat request. Leaving fails if the member's session has expired.
 pub fn with_group_member<T>(
     address: &str,
     group: &str,
@@ -120,7 +120,8 @@ impl<'a> Member<'a> {
         Member { address, group, id: String::new(), generation: -1 }
     }
 
-    /// Runs all phases. Every member passes each barrier, even after a failure, so that no other member waits for it.
+    /// Runs the join, heartbeat and commit phases for one member. The member enters the barrier between phases even
+    /// after a failure, so that the other members are not blocked forever.
     fn run(
         mut self,
         topic: &str,
@@ -178,7 +179,8 @@ impl<'a> Member<'a> {
             }
             2 => {
                 let mut request = requests::offset_commit(&self.group, self.generation, &self.id, topic, 1);
-                // correlation id, throttle time, topics, name, partitions, index
+                // The error code follows the correlation ID, throttle time, topic count, topic name, partition count
+                // and partition index.
                 let error_at = 4 + 4 + 4 + 2 + topic.len() + 4 + 4;
                 done.commits = send_repeatedly(connection, &mut request, crowd.phase_duration, |reply| {
                     Reader::error_code_at(reply, error_at)
@@ -246,7 +248,7 @@ impl<'a> Member<'a> {
         Ok(Some(members))
     }
 
-    /// Heartbeats until the next member's JoinGroup is noticed.
+    /// Sends heartbeats until a response shows that another member has joined and started a rebalance.
     fn await_rebalance(&self, connection: &mut Connection, until: Instant) -> Result<(), TestError> {
         loop {
             ensure(now() < until, || "timed out waiting for another member to join".to_owned())?;
@@ -260,7 +262,8 @@ impl<'a> Member<'a> {
     }
 }
 
-/// Pauses between heartbeats of an incomplete group. Otherwise the heartbeats, not the joins, would be the load.
+/// Sleeps between heartbeats while the group is still waiting for members. Otherwise the broker would spend most of its
+/// time on heartbeats instead of on the joins being measured.
 #[expect(clippy::disallowed_methods, reason = "clients pause between heartbeats in real time")]
 fn heartbeat_backoff() {
     std::thread::sleep(Duration::from_millis(2));

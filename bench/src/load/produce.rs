@@ -31,7 +31,7 @@ pub fn run_pipelined(address: &str, plan: &Plan<'_>, until: &StopCondition) -> R
     let mut in_flight = VecDeque::new();
     let mut counts = LoadStats::default();
     let mut next = 0;
-    // correlation id, topics, name, partitions, index; then the error
+    // The error code follows the correlation ID, topic count, topic name, partition count and partition index.
     let error_at = 4 + 4 + 2 + plan.topic.len() + 4 + 4;
     let mut time = now();
     loop {

@@ -1,4 +1,5 @@
-//! Creates, reassigns and monitors replicated topics using Thalweg's client, which treats every broker the same.
+//! Creates, reassigns and monitors replicated topics. Uses Thalweg's client library, which sends the same requests to
+//! Thalweg and to Kafka.
 
 use super::transactions::block_on;
 use crate::admin::PARTITIONS_PER_CREATE;
@@ -78,7 +79,8 @@ pub fn controller(address: &str) -> Result<i32, TestError> {
     with_admin(address, async |admin| Ok(admin.describe_quorum().await?.leader_id))
 }
 
-/// Adds a replica on node 2 to a partition on node 1, then removes it. Returns how long it took to join the ISR.
+/// Measures how long a new replica takes to join the ISR. Adds a replica on node 2 to a partition hosted on node 1, and
+/// removes that replica again afterward.
 pub fn time_new_replica(address: &str, topic: &str) -> Result<Duration, TestError> {
     with_admin(address, async |admin| {
         let started = now();
@@ -110,7 +112,8 @@ async fn poll_until(
             Ok(_) if now() > until => {
                 return Err(Error::Invalid(format!("timed out waiting for {topic} to reach the expected state")));
             }
-            // Polling thousands of partitions must not take a core away from the brokers.
+            // Sleep for at least three times as long as the poll took, so that polling thousands of partitions does not
+            // take a core away from the brokers.
             _ => tokio::time::sleep(POLL_INTERVAL.max((now() - started) * 3)).await,
         }
     }

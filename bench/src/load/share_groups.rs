@@ -1,5 +1,6 @@
-//! Share group loads: many members that consume a backlog, and two that pass one record back and forth. They use
-//! Thalweg's client, which treats every broker the same.
+//! Share group loads. In one load, many members consume a backlog. In the other, two members take turns acquiring and
+//! releasing the same record.
+//! Both loads use Thalweg's client library, which sends the same requests to Thalweg and to Kafka.
 
 use super::stats::LoadStats;
 use super::transactions::block_on;
@@ -19,7 +20,8 @@ use tokio::sync::Barrier;
 const RECORD: usize = 100;
 /// The value of the record that is passed between members.
 const HANDOFF_VALUE: &[u8] = b"once more";
-/// The number of deliveries after which the passed record is replaced, because brokers give up after five.
+/// How many times the same record is delivered before the benchmark switches to a new record. Brokers stop redelivering
+/// a record after five deliveries.
 const MAX_DELIVERIES: i16 = 4;
 
 /// A share group that consumes a topic with a sufficient backlog.
@@ -38,7 +40,7 @@ pub fn fill_topic(address: &str, topic: &str, partitions: i32, records: usize) -
         let client = Client::connect(address, ClientOptions::default()).await?;
         let producer = Producer::new(client, ProducerOptions::default()).await?;
         for number in 0..records {
-            // Long runs to one partition produce large batches.
+            // Send consecutive records to the same partition, so that the producer builds large batches.
             let partition = (number * partitions as usize / records) as i32;
             send(&producer, topic, partition, &[b'x'; RECORD]).await?;
         }

@@ -23,7 +23,7 @@ impl StopCondition {
     }
 }
 
-/// The work of one or more connections.
+/// The bytes, request counts and latencies measured on one or more connections.
 #[derive(Default)]
 pub struct LoadStats {
     /// The total size of the batches in bytes.

@@ -1,5 +1,6 @@
-//! Transactional producers, each a task that runs one transaction at a time, and topics of keyed records. Both use
-//! Thalweg's client, which treats every broker the same.
+//! Loads that run transactional producers or fill a topic with keyed records. Each transactional producer is a task
+//! that runs one transaction at a time.
+//! The loads use Thalweg's client library, which sends the same requests to Thalweg and to Kafka.
 
 use super::stats::LoadStats;
 use client::{

@@ -1,5 +1,6 @@
-//! Compares this build with the `--compare-with` build, round by round. The two run each round within a second of each other,
-//! so a slow period on the host cancels out of their ratio.
+//! Compares this build with the build given by `--compare-with`, round by round.
+//! The two builds run each round within a second of each other. A temporary slowdown of the host therefore affects both
+//! builds and does not change the ratio of their results.
 
 use super::Report;
 use super::summary::headline_metrics;
@@ -53,8 +54,9 @@ fn format_comparison(row: &Row, pair: [&str; 2], metric: &BenchMetric) -> Option
     Some(format!("{median:.2} ({low:.2}-{high:.2}){verdict}"))
 }
 
-/// Returns the sign-test confidence interval of the median: the number of `sorted` values below the true median is
-/// binomial. Returns `None` for too few values.
+/// Returns a confidence interval for the median of `sorted`, or `None` if there are too few values.
+/// Uses the sign test, which relies on the fact that the number of samples below the true median has a binomial
+/// distribution.
 fn median_confidence_interval(sorted: &[f64]) -> Option<(f64, f64)> {
     let count = sorted.len() as f64;
     let left_out = (count - Z_SCORE_99 * count.sqrt()) / 2.0;
@@ -66,8 +68,8 @@ mod tests {
     use super::{OTHER_BUILD, Report, Row, THALWEG, write_section};
     use crate::metrics::{ContestantResults, RoundMetrics, START};
 
-    /// Renders the section for startups that take `factor(round)` times as long as the other build's, on a host that
-    /// keeps slowing down.
+    /// Renders the comparison section for simulated startup times. In each round, this build takes `factor(round)`
+    /// times as long as the other build. Both builds get slower every round, to simulate a host that slows down.
     fn page(rounds: u32, factor: impl Fn(u32) -> f64) -> String {
         let [mut ours, mut other] = [THALWEG, OTHER_BUILD].map(ContestantResults::new);
         for round in 1..=rounds {
@@ -81,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_needs_enough_rounds_that_agree() {
+    fn build_is_reported_better_or_worse_only_when_enough_rounds_agree() {
         assert!(page(9, |_| 1.1).contains("| 1.10 (1.10-1.10) **worse** |"));
         assert!(page(9, |_| 0.9).contains("| 0.90 (0.90-0.90) better |"));
         assert!(page(9, |round| if round == 4 { 0.9 } else { 1.1 }).contains("| 1.10 (0.90-1.10) |"));

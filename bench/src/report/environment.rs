@@ -1,4 +1,5 @@
-//! The conditions of a run, without which its results cannot be interpreted.
+//! Records the environment of a benchmark run (machine, software versions and options), which is needed to interpret
+//! the results.
 
 use crate::options::Options;
 use conformance::error::{ErrorContext, TestError};
@@ -100,8 +101,8 @@ fn command_output(command: &mut Command) -> String {
     run(command, DEADLINE).map_or_else(|_| "unknown".to_owned(), |output| output.stdout_text().trim().to_owned())
 }
 
-/// Returns the system's default TCP congestion control. With one that paces (BBR), sending costs several times as much
-/// for a broker that does not override it.
+/// Returns the system's default TCP congestion control algorithm. An algorithm that paces packets, such as BBR, makes
+/// sending several times as expensive for a broker that keeps the default.
 fn congestion_control() -> String {
     let output = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control");
     output.map_or_else(|_| "unknown".to_owned(), |name| name.trim().to_owned())

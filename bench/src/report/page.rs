@@ -66,7 +66,8 @@ fn write_targets(run: &Report, out: &mut String) {
     out.push('\n');
 }
 
-/// Returns the bound, the measured value and the verdict.
+/// Evaluates a performance target. Returns three strings for the page: the required bound, the measured value, and
+/// whether the target was met.
 fn evaluate_target(run: &Report, target: &Target) -> (String, String, &'static str) {
     let required = match target.bound {
         Bound::AtLeast(bound) => format!("at least {bound}"),
@@ -112,7 +113,8 @@ fn write_case(run: &Report, row: &Row, out: &mut String) {
     }
     out.push('\n');
     for target in targets::all().filter(|target| target.case == row.case) {
-        // The load is already described above.
+        // Drop the part of the description before the colon. It names the load, which this section of the page has
+        // already described.
         let (_, description) = target.description.split_once(": ").unwrap_or(("", target.description));
         let (bound, found, verdict) = evaluate_target(run, target);
         let _ = writeln!(out, "- {description}: target {bound}, measured {found}, {verdict}");

@@ -1,4 +1,5 @@
-//! The summary table: one headline metric and its cost per case, as ratios to the ceiling and to Kafka.
+//! The summary table. For each benchmark case, it shows the main metric and a cost metric, as ratios to the ceiling
+//! (the minimal reference broker) and to Kafka.
 
 use super::Report;
 use super::text::format_number;
@@ -100,7 +101,7 @@ mod tests {
     use crate::report::Report;
 
     #[test]
-    fn every_workload_has_a_headline() {
+    fn every_workload_has_headline_metrics_for_summary_table() {
         for entry in crate::workloads::all() {
             assert!(HEADLINE_METRICS.iter().any(|(workload, ..)| *workload == entry.workload), "{}", entry.workload);
         }

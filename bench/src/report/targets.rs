@@ -317,7 +317,8 @@ fn ratio(run: &Report, case: &str, metric: BenchMetric, other: &str) -> Option<f
     Some(run.best(case, THALWEG, metric.name)? / run.best(case, other, metric.name)?)
 }
 
-/// Returns Thalweg's cost above the ceiling's, as a fraction of Kafka's cost above it.
+/// Returns `(thalweg - ceiling) / (kafka - ceiling)` for a cost metric: Thalweg's overhead over the minimal reference
+/// broker, as a fraction of Kafka's overhead.
 fn relative_overhead(run: &Report, case: &str, metric: BenchMetric) -> Option<f64> {
     let ceiling = run.best(case, CEILING, metric.name)?;
     let ours = run.best(case, THALWEG, metric.name)? - ceiling;
@@ -337,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn overhead_above_ceiling_is_relative_to_kafkas() {
+    fn relative_overhead_divides_thalweg_overhead_by_kafka_overhead() {
         let run = report_with([("ceiling", 0.5), ("thalweg", 1.0), ("kafka", 5.5)]);
         assert_eq!(relative_overhead(&run, "ingest-64k", CPU_BYTES), Some(0.1));
         assert_eq!(

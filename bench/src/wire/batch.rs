@@ -59,7 +59,8 @@ pub fn records(count: usize, record: usize) -> Vec<u8> {
     out
 }
 
-/// Returns the current time in ms. Batches carry it because retention would delete older ones.
+/// Returns the current wall-clock time in milliseconds. Batches use it as their timestamp, because retention would
+/// delete batches with old timestamps.
 #[expect(clippy::disallowed_methods, reason = "batches carry wall-clock timestamps, like a real producer's")]
 pub fn wall_clock_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
@@ -99,9 +100,9 @@ pub fn first_batch(records: &[u8]) -> Option<View<'_>> {
     Some(View { base, next: base + i64::from(int32(bytes, 23)?) + 1, count: int32(bytes, 57)?, bytes })
 }
 
-/// Calls `each` with every complete batch in a fetched slice, and returns the offset after the last. Each batch must
-/// start where the previous one ended. Only the first may start below `from`, because a fetch offset may be inside a
-/// batch.
+/// Calls `each` for every complete batch in the fetched records, and returns the offset that follows the last batch.
+/// Each batch must start at the offset where the previous batch ended. Only the first batch may start below `from`,
+/// because a fetch offset can be in the middle of a batch.
 pub fn for_each_batch(
     records: &[u8],
     from: i64,
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn walk_stops_after_last_complete_batch() {
+    fn for_each_batch_ignores_incomplete_trailing_batch() {
         let one = batch(1 << 10, 100);
         let mut two = one.clone();
         two[..8].copy_from_slice(&9_i64.to_be_bytes());

@@ -21,7 +21,8 @@ const SYNC_GROUP: Api = Api(14, 2);
 const CREATE_TOPICS: Api = Api(19, 4);
 const DELETE_TOPICS: Api = Api(20, 3);
 const CREATE_PARTITIONS: Api = Api(37, 1);
-/// The exception to [`Api`]'s rule: this API has only flexible versions.
+/// DescribeQuorum v0. Unlike the other [`Api`] constants, this is a flexible version, because DescribeQuorum has no
+/// non-flexible version.
 const DESCRIBE_QUORUM: Api = Api(55, 0);
 
 /// Encodes a request with correlation ID 0, which the sender overwrites.
@@ -96,11 +97,12 @@ pub fn find_coordinator(group: &str) -> Vec<u8> {
     })
 }
 
-/// Encodes a JoinGroup v3 for a consumer with one protocol, whose metadata only other load generators read.
+/// Encodes a JoinGroup v3 request for a consumer that offers one protocol. The protocol metadata is a placeholder,
+/// because the other members of the group are also load generators.
 pub fn join_group(group: &str, member: &str) -> Vec<u8> {
     request(&JOIN_GROUP, |out| {
         out.string(group).i32(30_000).i32(30_000).string(member).string("consumer");
-        // Subscription v0 without topics: version, topics, user data.
+        // The protocol metadata is an empty v0 subscription: zeros for the version, topic count and user data length.
         out.count(1).string("range").bytes(&[0; 10]);
     })
 }
@@ -154,7 +156,7 @@ pub fn offset_fetch(group: &str, topic: &str, partition: i32) -> Vec<u8> {
 /// Encodes a DescribeQuorum v0 for the metadata partition.
 pub fn describe_quorum() -> Vec<u8> {
     const LOG: &str = "__cluster_metadata";
-    // Compact lengths are one more than the length.
+    // Compact arrays and strings encode their length as the actual length plus one.
     request(&DESCRIBE_QUORUM, |out| {
         out.i8(0).i8(2).i8(LOG.len() as i8 + 1);
         out.0.extend_from_slice(LOG.as_bytes());

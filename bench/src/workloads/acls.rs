@@ -22,8 +22,8 @@ pub(super) fn entries() -> Vec<Entry> {
     vec![Entry::new("acls", format!("acls-{MANY_ACLS}"), run_case)]
 }
 
-/// Builds an authorizer with `count` ACLs for about a hundred users: half for single topics, and half for a team's
-/// topic prefix.
+/// Builds an authorizer with `count` ACLs, spread over about 100 users. Half of the ACLs name a single topic, and the
+/// other half name a topic prefix.
 fn build_authorizer(count: usize) -> Authorizer {
     let acl = |at: usize| {
         let (name, pattern) = match at % 2 {

@@ -26,7 +26,7 @@ const OTHER_TOPIC: &str = "beside-deletion";
 const PAUSED_FETCH_BYTES: i32 = 32 << 20;
 /// A consumer's fetches are counted for this long after the deletion.
 const FETCH_COUNT_WINDOW: Duration = Duration::from_secs(3);
-/// The client families, each with its metric.
+/// The client libraries whose consumers are tested, each paired with the metric that reports its fetch count.
 const CONSUMERS: [(&str, BenchMetric); 2] = [("java", FETCHES_JAVA), ("go", FETCHES_GO)];
 
 pub(super) fn entries() -> Vec<Entry> {
@@ -60,7 +60,7 @@ fn measure_space_reclaim(lab: &BenchContext<'_>, on: &BrokerUnderTest, topic: &s
     let plan = Plan { topic, acks: 1, max_in_flight: 5, partitions: 0..1, batch: &batch };
     let written =
         run_pipelined(&on.address, &plan, &StopCondition::new(CLIENT_DEADLINE, lab.options.bytes_max()))?.bytes;
-    // Data that is only in the page cache has no disk blocks to free.
+    // Sync first, because data that is only in the page cache has no disk blocks for the deletion to free.
     lab.sync_disk()?;
     let mut paused = Connection::open(&on.address)?;
     paused.send(&mut requests::fetch(topic, 0, 0, PAUSED_FETCH_BYTES))?;
@@ -126,7 +126,8 @@ fn run_fetches_case(lab: &BenchContext<'_>, case: &str, other: &str) -> Result<R
     run_alternating(bench_case, &nodes, |_| lab.options.rounds, round)
 }
 
-/// Counts the fetches of a `family` consumer after `topic` is deleted. The consumer also reads `other`.
+/// Counts the Fetch requests that a consumer sends after `topic` is deleted. `family` selects the client library. The
+/// consumer also reads the topic `other`.
 fn count_fetches(
     lab: &BenchContext<'_>,
     on: &FetchCountingNode,

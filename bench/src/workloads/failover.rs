@@ -1,5 +1,5 @@
-//! Three nodes, one of which is killed, restarted or partitioned. Measures how long partitions acknowledge nothing, and
-//! how long no topic can be created.
+//! Failover benchmarks on a three-node cluster in which one node is killed, restarted or cut off from the network. They
+//! measure how long partitions stop acknowledging records, and how long topic creation is unavailable.
 
 use super::Entry;
 use super::replication::{MIN_ISR_CONFIGS, await_topic};
@@ -20,7 +20,8 @@ use conformance::process::{CLIENT_DEADLINE, now, poll_until};
 use std::collections::BTreeMap;
 
 const PARTITIONS: i32 = 6;
-/// The number of Thalweg kills per requested round. A round takes Kafka half a minute.
+/// How many times a Thalweg node is killed for each round requested on the command line. Kafka is not killed this
+/// often, because one failover round takes it 30 seconds.
 const KILLS_PER_ROUND: usize = 6;
 /// The timeout for a request in flight to an unresponsive host. librdkafka's default is a minute.
 const SHORT_SOCKET_TIMEOUT: &str = "socket.timeout.ms=1000";

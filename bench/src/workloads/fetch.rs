@@ -1,5 +1,5 @@
-//! Fetch workloads: consumers of a log in the page cache, and a consumer of a cold log alongside a producer and
-//! consumer that must not be affected.
+//! Fetch workloads. Some measure consumers that read a log from the page cache. Another reads a log from disk, and
+//! measures whether that slows down a producer and consumer of another topic.
 
 use super::{Entry, measure_load};
 use crate::admin;
@@ -28,9 +28,9 @@ const TOPIC: &str = "tail";
 const COLD_TOPIC: &str = "cold";
 /// The TLS 1.3 variant of `tail-fetch-1m-1`.
 const TLS_FETCH: &str = "tls-fetch-1m-1";
-/// The guarantee text for reads, which involve no durability.
+/// The report text that describes the guarantee in read-only cases, where durability does not apply.
 const READ: &str = "every broker serves only committed records";
-/// The interval between records of the hot producer and consumer.
+/// The interval between the records whose end-to-end latency is measured while another topic is read from disk.
 const RECORD_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) fn entries() -> Vec<Entry> {
@@ -80,10 +80,10 @@ fn run_cached_fetch(
     Ok(row)
 }
 
-/// Fills a log on each contestant with known data, and verifies it before any measurement.
-///
-/// The logs are filled in alternation. The kernel hands out its most fragmented memory first, and a log stored there is
-/// sent about 5% slower in every round. When they were filled sequentially, a build lost against a copy of itself.
+/// Fills a log on each broker with known data, and verifies the data before any measurement.
+/// The logs are filled in alternating chunks so that no broker is at a disadvantage. The kernel allocates its most
+/// fragmented memory first, and a log cached in that memory is sent about 5% slower in every round. When the logs were
+/// filled one after another, a build measured slower than a copy of itself.
 fn fill_logs(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), TestError> {
     contestants.iter().try_for_each(|on| admin::create(&on.address, topic, 1, &[]))?;
     let batch = batch::batch(BATCH_BYTES, 100);
@@ -102,7 +102,8 @@ fn fill_logs(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), Tes
     })
 }
 
-/// Measures one record per millisecond through one topic while another topic's log is read from disk.
+/// Measures the latency of one record per millisecond on one topic, while a consumer reads another topic's log from
+/// disk.
 fn run_cold_read_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     let contestants = lab.contestants(ceiling::APPEND, DurabilityModes::PageCache)?;
     fill_logs(&contestants, COLD_TOPIC)?;

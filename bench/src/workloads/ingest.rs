@@ -46,8 +46,9 @@ struct IngestCase {
     extra_rounds: usize,
 }
 
-/// Extra rounds for streams. A round touches a gigabyte of memory and is faster when the host supplies it immediately,
-/// which may not happen in any of five rounds.
+/// The number of additional rounds for streaming produce cases. Each round touches a gigabyte of memory, and reaches
+/// full speed only if the VM's host supplies that memory without delay. The default five rounds may not include such a
+/// round.
 const EXTRA_STREAM_ROUNDS: usize = 3;
 
 const STREAM: IngestCase = IngestCase {
@@ -193,8 +194,8 @@ impl IngestCase {
     /// Verifies that the log contains exactly what was acknowledged.
     fn verify_log(&self, on: &BrokerUnderTest, plan: &Plan<'_>, counts: &LoadStats) -> Result<(), TestError> {
         (0..self.partitions.min(MAX_VERIFIED_PARTITIONS)).try_for_each(|partition| {
-            // With one connection per partition, each has its own count. Otherwise every request went to every
-            // partition.
+            // With one connection per partition, a partition's batch count is the request count of its connection.
+            // Otherwise every request wrote one batch to every partition.
             let share = usize::try_from(partition).ok().and_then(|at| counts.requests_per_connection.get(at));
             let expected = ExpectedLog::repeated_batch(plan.batch, share.copied().unwrap_or(counts.requests));
             check(&on.address, plan.topic, partition, &expected)

@@ -14,10 +14,12 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(1);
 /// The record size in bytes.
 const RECORD: usize = 200;
 
-/// The guarantee text when records are visible once in the page cache, on every contestant.
+/// The report text that describes the guarantee in cases where every broker makes records visible as soon as they are
+/// in the page cache.
 pub(super) const PAGE_CACHE: &str =
     "acks=all, which every broker acknowledges from the page cache (Thalweg with log.durability=pagecache)";
-/// The guarantee text when Thalweg shows records once they are on disk, and Kafka flushes before it responds.
+/// The report text that describes the guarantee in fsync cases: Thalweg makes records visible once they are on disk,
+/// and Kafka flushes before it responds.
 const FSYNC_VISIBILITY_GUARANTEE: &str =
     "acks=all, on disk before the response and before a consumer sees it (Kafka: flush.messages=1)";
 

@@ -1,6 +1,6 @@
-//! Many partitions: the cost of a batch among them, and startup, shutdown and crash recovery with and without them.
-//!
-//! These cases use dedicated nodes, because ten thousand partitions would affect any other measurement.
+//! Benchmarks with 10,000 partitions. They measure the cost of producing a batch, and compare startup, shutdown and
+//! crash recovery times with those of an empty node.
+//! These cases use dedicated nodes, because 10,000 partitions would affect any other measurement.
 
 use super::{Entry, measure_load};
 use crate::admin;
@@ -26,7 +26,7 @@ const TOPIC: &str = "crowd";
 /// The number of Kafka startups with ten thousand partitions, which take about 15 seconds each.
 const KAFKA_RESTART_ROUNDS: usize = 1;
 
-/// A node with the topic, and the plan to restart it.
+/// A node that hosts the 10,000-partition topic, together with the launch plan needed to restart the node.
 struct RestartableNode {
     name: &'static str,
     plan: node::Plan,
@@ -56,7 +56,8 @@ pub(super) fn entries() -> Vec<Entry> {
     entries
 }
 
-/// Discards the nodes after a failure, because one that misbehaved or is partly restarted must not be measured again.
+/// Discards the shared nodes if `ran` is an error, so that later cases do not measure a node that misbehaved or was
+/// only partly restarted.
 fn discard_on_error(crowd: &SharedNodes, ran: Result<Row, TestError>) -> Result<Row, TestError> {
     if ran.is_err() {
         crowd.borrow_mut().clear();
@@ -80,7 +81,8 @@ fn ensure_nodes(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<(), TestE
 fn run_round_robin(lab: &BenchContext<'_>, crowd: &SharedNodes, spread: i32) -> Result<Row, TestError> {
     ensure_nodes(lab, crowd)?;
     let ceiling = lab.start_ceiling(ceiling::APPEND)?;
-    // The ceiling gets only the partitions that are written. The overhead of the others is specific to each broker.
+    // Create only the partitions that will be written to. The ceiling measures work that every broker must do, and the
+    // overhead of idle partitions is specific to each broker.
     admin::create(&ceiling.address, TOPIC, spread, &[])?;
     let mut contestants = vec![Rc::new(ceiling)];
     contestants.extend(running_nodes(&crowd.borrow()));

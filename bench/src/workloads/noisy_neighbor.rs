@@ -42,21 +42,24 @@ pub(super) fn entries() -> Vec<Entry> {
 }
 
 fn background_requests(heartbeat: Vec<u8>) -> Vec<BackgroundRequest> {
-    // Correlation id, topics, name, partitions, index.
+    // In a Produce response, the error code follows the correlation ID, topic count, topic name, partition count and
+    // partition index.
     let in_topic = 4 + 4 + 2 + TOPIC.len() + 4 + 4;
     let commit = requests::offset_commit(GROUP, -1, "", TOPIC, 1);
     vec![
         single_produce(TOPIC),
-        // This response has a throttle time before those fields.
+        // An OffsetCommit response has the same layout as a Produce response up to the error code, plus a 4-byte
+        // throttle time.
         BackgroundRequest { name: "OffsetCommit", request: commit, error_code_position: 4 + in_topic },
-        // Correlation id and tags.
+        // The error code follows the correlation ID and the header's tagged fields.
         BackgroundRequest { name: "DescribeQuorum", request: requests::describe_quorum(), error_code_position: 5 },
-        // Correlation id and throttle time.
+        // The error code follows the correlation ID and the throttle time.
         BackgroundRequest { name: "Heartbeat", request: heartbeat, error_code_position: 8 },
     ]
 }
 
-/// Runs the case on a slow disk, for Thalweg only. A round takes Kafka two minutes even on a fast disk.
+/// Runs the case with a simulated slow disk. Kafka is excluded, because it needs two minutes per round even on a fast
+/// disk.
 fn run_slow_disk_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     external_tools::debian_binary("strace", "--version")?;
     let wrapper: Vec<String> = SLOW_DISK_WRAPPER.split_whitespace().map(str::to_owned).collect();

@@ -1,4 +1,5 @@
-//! Starts a coordinator with a million committed offsets and measures how long groups wait for theirs.
+//! Starts a group coordinator that has a million committed offsets, and measures how long groups must wait before they
+//! can fetch their offsets.
 
 use super::Entry;
 use crate::admin;
@@ -78,7 +79,8 @@ fn commit(address: &str) -> Result<(), TestError> {
             LOAD_TIMEOUT,
             || format!("{group} still cannot commit"),
             || {
-                // Correlation id, throttle time, topics, name, partitions, index.
+                // The error code follows the correlation ID, throttle time, topic count, topic name, partition count
+                // and partition index.
                 let error =
                     Reader::error_code_at(connection.round_trip(&mut request)?, 4 + 4 + 4 + 2 + TOPIC.len() + 4 + 4)?;
                 ensure(error == 0 || error == COORDINATOR_LOAD_IN_PROGRESS, || {
@@ -101,7 +103,8 @@ fn await_offsets_loaded(on: &BrokerUnderTest) -> Result<std::time::Instant, Test
         || "the committed offset is still not available".to_owned(),
         || {
             let mut reply = Reader::new(connection.round_trip(&mut request)?);
-            // Correlation id, throttle time, topics, name, partitions, index.
+            // The committed offset follows the correlation ID, throttle time, topic count, topic name, partition count
+            // and partition index.
             reply.position = 4 + 4 + 4 + 2 + TOPIC.len() + 4 + 4;
             Ok(reply.i64().is_ok_and(|offset| offset == last as i64).then(now))
         },

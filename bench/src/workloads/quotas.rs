@@ -51,7 +51,7 @@ pub(super) fn entries() -> Vec<Entry> {
             ),
             guarantee: "none: this measures how far the rate over one minute deviates from the quota",
         };
-        // A round takes a minute, and a warm-up would take another.
+        // Run a single round, because one round takes a minute and a warm-up round would take another minute.
         let options = Options { rounds: 1, ..lab.options.clone() };
         run_interleaved(&options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| match at.number {
             0 => prepare(on).map(|()| RoundMetrics::default()),
@@ -120,8 +120,9 @@ fn measure_java_fetch_rate(on: &BrokerUnderTest, jars: &Path, client: &str) -> R
     rate.map(|mib| mib * 1_048_576.0).ok_or_else(|| TestError::Failed(format!("no rate found in the output: {output}")))
 }
 
-/// Runs Kafka's producer performance tool. The first ten seconds' worth is sent in a burst and throttled afterward, so
-/// both must be in the measurement: excluding a warm-up would count only the throttling.
+/// Runs Kafka's producer performance tool and returns its rate in bytes per second.
+/// The producer sends ten seconds' worth of its quota in an initial burst and is then throttled to make up for it. The
+/// measurement must include both phases: treating the burst as a warm-up would count only the throttled phase.
 fn measure_java_produce_rate(on: &BrokerUnderTest, jars: &Path, client: &str) -> Result<f64, TestError> {
     let records = (EXPECTED_BYTES + 10 * QUOTA) / RECORD as u64;
     let mut command = java(jars, None, FAST_STARTUP_FLAGS);

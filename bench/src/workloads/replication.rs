@@ -30,9 +30,11 @@ const GUARANTEE: &str = "three replicas, min.insync.replicas=2, acks=all. `thalw
 const PARTITIONS: i32 = 10_000;
 /// The target catch-up rate of a follower, as a fraction of one node's ingest rate.
 const CATCH_UP_RATE_FRACTION: f64 = 0.6;
-/// The time a cluster gets to finish its work before it counts as idle. It is then measured for the same time.
+/// How long a cluster is given to finish its background work before its idle CPU usage is measured. The measurement
+/// lasts equally long.
 const IDLE_TIME: Duration = Duration::from_secs(5);
-/// The warm-up time of a JVM for each case. Three JVMs share two cores with their JIT compilers.
+/// How long Kafka is warmed up before each case. The warm-up is long because three JVMs and their JIT compilers share
+/// two cores.
 const WARM_UP: Duration = Duration::from_secs(45);
 const MAX_WARM_UP_BYTES: u64 = 2 << 30;
 
@@ -189,8 +191,8 @@ fn measure_catch_up(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Resu
     fill(&missed, -1)?;
     let requests = [single_produce(&other)];
     let ((), mut baseline) = with_background_load(&address, &requests, || pause(lab.options.time))?;
-    // A virtual machine writes to recently freed memory several times faster than to other memory. The single-node rate
-    // is measured after the previous round's deletions, so the catch-up must follow a deletion too.
+    // Delete a topic before the follower catches up, because a VM writes to recently freed memory several times faster
+    // than to other memory. The single-node rate that the catch-up is compared with is also measured after a deletion.
     delete(on, &unreplicated)?;
     let (elapsed, mut meanwhile) = with_background_load(&address, &requests, || {
         let started = now();

@@ -11,7 +11,8 @@ use conformance::error::TestError;
 use conformance::process::now;
 
 const PARTITIONS: i32 = 10;
-/// The backlog per second of a round, which is more than the members can consume.
+/// The number of records written in advance for each second of a round. It is more than the share group can consume in
+/// that time.
 const BACKLOG_RECORDS_PER_SEC: f64 = 2e6;
 
 pub(super) fn entries() -> Vec<Entry> {

@@ -1,8 +1,7 @@
-//! Tiered storage: reading remote-only records alongside a client whose records are in memory, and adding a replica to
-//! a topic with much remote data.
-//!
-//! The store is a directory whose files are evicted from the page cache before each read, so that both this process and
-//! the node read from disk. A round transfers `--seconds` GiB.
+//! Tiered storage benchmarks. One reads records that exist only in remote storage while another client reads records
+//! from memory. The other adds a replica to a topic that has a lot of remote data.
+//! The remote store is a local directory. Its files are evicted from the page cache before each read, so that both this
+//! process and the node read from disk. A round transfers 1 GiB for each second given in `--seconds`.
 
 use super::Entry;
 use crate::admin;
@@ -34,10 +33,10 @@ use std::time::Duration;
 const COLD_TOPIC: &str = "tiers-cold";
 const HOT_TOPIC: &str = "tiers-hot";
 const TAILED_TOPIC: &str = "tiers-tailed";
-/// The interval between a tailing consumer's records, and the number of records after which it reconnects so that it
-/// visits every event loop.
+/// The interval between the records that a tailing consumer receives, and the number of records after which the
+/// consumer reconnects. Reconnecting spreads the measurement over all of the broker's event loops.
 const TAILING_SCHEDULE: (Duration, u32) = (Duration::from_millis(1), 100);
-/// The segment size. The next constant is the size of one read from the store.
+/// The size of a log segment in bytes.
 const SEGMENT_BYTES: u64 = 128 << 20;
 const CHUNK_BYTES: usize = 4 << 20;
 /// The consumer's fetch size, typical of a high-throughput client.
@@ -107,13 +106,13 @@ fn evict_from_page_cache(objects: &[PathBuf]) -> Result<(), TestError> {
     Ok(())
 }
 
-/// Reads the store itself, as fast as one reader can.
+/// Reads the remote store's files directly, without a broker, as fast as a single reader can.
 fn read_store(objects: &[PathBuf]) -> Result<u64, TestError> {
     copy_remote_segments(objects, &mut std::io::sink())
 }
 
-/// Reads the store's bytes and sends them to a receiver that discards them, which is the minimum work to serve the
-/// store.
+/// Reads the remote store's files and sends them to a receiver that discards them. This is the minimum work that a
+/// broker must do to serve remote data.
 fn send_remote_segments(objects: &[PathBuf]) -> Result<u64, TestError> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut sender = TcpStream::connect(listener.local_addr()?)?;
@@ -151,7 +150,7 @@ fn read_topic(address: &str, target_bytes: u64) -> Result<u64, TestError> {
         let reply = connection.round_trip(&mut requests::fetch(COLD_TOPIC, 0, offset, FETCH_BYTES))?;
         let found = fetched(reply, COLD_TOPIC).context(format!("at offset {offset}"))?;
         ensure(offset < found.high_watermark, || format!("{COLD_TOPIC} ends at {offset}, after {bytes} bytes"))?;
-        // There are no batches if the store takes longer than the fetch may wait.
+        // The response contains no batches if the remote read took longer than the fetch's maximum wait time.
         offset = batch::for_each_batch(found.records, offset, |view| {
             bytes += view.bytes.len() as u64;
             Ok(())
@@ -201,7 +200,8 @@ fn read(lab: &BenchContext<'_>) -> Result<Row, TestError> {
     for _ in 0..lab.options.rounds {
         evict_from_page_cache(&objects)?;
         let started = now();
-        // The same bystander runs alongside both reads, so that the machine is equally loaded.
+        // Run the same background client during the direct read of the store and during the read through the broker, so
+        // that the machine is equally loaded in both.
         let (bytes, mut baseline) = with_background_load(&on.address, &hot, || read_store(&objects))?;
         let [baseline_p99] = baseline[0].quantiles_us([0.99]);
         itself.add(RoundMetrics::default().with(RATE, bytes as f64 / 1e6 / (now() - started).as_secs_f64()));
@@ -257,7 +257,7 @@ fn replica(lab: &BenchContext<'_>) -> Result<Row, TestError> {
         plan.await_ready(node)?;
     }
     let address = plans[0].address();
-    // One twentieth stays on the local disk.
+    // The amount of data kept on the local disk: one twentieth of a round's data.
     let unit = (lab.options.bytes_max() / 20).max(SEGMENT_BYTES / 8);
     let (segment, local) = ((unit / 8).max(1 << 20).to_string(), unit.to_string());
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", &*local), ("segment.bytes", &*segment)];

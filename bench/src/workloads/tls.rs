@@ -84,7 +84,8 @@ fn run_handshakes_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
 fn generate_handshakes(on: &BrokerUnderTest, time: Duration) -> Result<f64, TestError> {
     let (started, gap) = (now(), Duration::from_secs(1) * CLIENTS / HANDSHAKES_PER_SEC);
     let each = |_| {
-        // Real clients compute their half of the handshake on other machines, so run these at the lowest priority.
+        // Run this client thread at the lowest priority, because real clients compute their half of the handshake on
+        // other machines and take no CPU from the broker.
         rustix::process::setpriority_process(None, 19).context("lowering the priority of a client thread")?;
         let mut opened = 0_u32;
         while now() - started < time {

@@ -27,7 +27,7 @@ const PARTITIONS: i32 = 10;
 /// The number of records in the compacted topic, 1 GB in total.
 const RECORDS: u64 = 8_500_000;
 const KEYS: u64 = 1_000_000;
-/// How long single batches are written for comparison.
+/// How long to produce single batches without transactions, as a baseline for the transaction latency.
 const BASELINE_PRODUCE_TIME: Duration = Duration::from_millis(200);
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -39,7 +39,8 @@ pub(super) fn entries() -> Vec<Entry> {
     vec![entry(1), entry(100), Entry::new("compaction", "compaction", run_compaction_case)]
 }
 
-/// Starts both nodes with the `both` settings, and Kafka also with the `kafka` settings.
+/// Starts the Thalweg and Kafka nodes. The settings in `both` apply to both brokers, and the settings in `kafka` apply
+/// only to Kafka.
 fn nodes(
     lab: &BenchContext<'_>,
     both: &[(&str, &str)],

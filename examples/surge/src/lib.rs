@@ -37,7 +37,7 @@ pub struct Driver {
 /// The price of a ride that starts in a grid cell. Records in `prices` are keyed by cell.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Price {
-    /// The number of ride requests in the most recent minute that had any.
+    /// The number of ride requests in the most recent one-minute window that had at least one request.
     pub requests: i64,
     /// The number of available drivers.
     pub drivers: i64,
@@ -89,7 +89,7 @@ mod tests {
     use streams::dsl::{TestDriver, Topology};
 
     #[test]
-    fn guide_shows_same_sql_statements() {
+    fn sql_in_guide_matches_surge_sql_file() {
         let page = include_str!("../../../docs/book/sql.md");
         assert!(page.contains(super::SQL.trim()), "the statements in docs/book/sql.md differ from surge.sql");
     }

@@ -178,7 +178,8 @@ fn metadata(seeds: &mut Seeds, vectors: &[TestVector]) {
     let mut frames = Vec::new();
     for vector in vectors {
         let Some(name) = vector.message.strip_suffix("Record") else { continue };
-        // The vectors omit the record's API key, so find the key that decodes to the same record name.
+        // The test vectors do not include a metadata record's API key, so try each key until one decodes to a record
+        // with the vector's name.
         let framed = (0..=127_u8).map(|key| [&[1, key, vector.versions.1 as u8][..], &vector.bytes].concat());
         let found = framed.into_iter().find(|frame| {
             MetadataRecord::decode_frame(frame)
@@ -252,13 +253,14 @@ fn add_golden_seeds(seeds: &mut Seeds) {
     }
 }
 
-/// Metrics pushed by an Apache Kafka 4.4.0 consumer: a gauge, a sum, and one with partition labels.
+/// Metrics pushed by an Apache Kafka 4.4.0 consumer. They include a gauge, a sum, and a metric with partition labels.
 const PUSHED_METRICS: [&str; 2] = [
     "0a7e0a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141123c123a0a226f72672e6170616368652e6b61666b612e636f6e73756d65722e696f2e726174696f2a140a121900956804c298f31821f1e440da5dfd863f0a8f010a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141124d124b0a266f72672e6170616368652e6b61666b612e636f6e73756d65722e73656c6563742e746f74616c3a210a1b11806c65ff8198f3181900956804c298f318210000000080c3e14010021801",
     "0a95010a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141125312510a396f72672e6170616368652e6b61666b612e636f6e73756d65722e636f6f7264696e61746f722e61737369676e65642e706172746974696f6e732a140a121900956804c298f31821000000000000f03f",
 ];
 
-/// Adds seeds that edit the log directory that the target creates.
+/// Adds seeds for the `write_ahead` fuzz target. Each seed describes edits to the log directory that the target
+/// creates.
 fn add_write_ahead_seeds(seeds: &mut Seeds) {
     let seeds = seeds.entry("write_ahead").or_default();
     for selector in 0..8 {

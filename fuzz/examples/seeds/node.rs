@@ -156,8 +156,8 @@ fn committed(group: &'static str) -> Vec<u8> {
     encode_fuzz_input(ApiKey::OffsetFetch, 8, &OffsetFetchRequest { groups: vec![group], ..Default::default() })
 }
 
-/// Returns sequences of requests. `frames` are added as standalone requests, which refer to resources that do not
-/// exist.
+/// Returns the request sequences that seed the node target. Each of `frames` is also added as a single request; the
+/// topics and groups that it names do not exist on the node.
 pub(crate) fn request_sequences(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let producer = encode_fuzz_input(
         ApiKey::InitProducerId,

@@ -16,7 +16,7 @@ pub(super) fn add(seeds: &mut Seeds) {
         let versions = row["versions"].as_array().expect("versions");
         texts.extend(versions.iter().map(|version| [&[kind], text(version).as_bytes()].concat()));
     }
-    // The schemas in the matrix are similar, so sample them.
+    // Keep only every seventh schema, because the schemas in the recorded compatibility matrix are very similar.
     seeds.entry("schema").or_default().extend(texts.into_iter().step_by(7));
     let data: [&[u8]; 6] = [
         &[0, 2, 14, 4, 0, 2, 4, 0, 0, 2, 1, 2, 3, 4, 1, 2],

@@ -48,7 +48,7 @@ pub(super) struct LearnedValues {
     sequences: BTreeMap<(i64, i64, String, i64), i32>,
     /// The epoch of the next request in the share session.
     share_session_epoch: i64,
-    /// The position in the sequence of setup choices.
+    /// A counter that makes the setup requests cycle through the possible values in order instead of picking at random.
     setup_step: usize,
 }
 
@@ -85,14 +85,15 @@ impl LearnedValues {
 /// The source of the values of one request.
 pub(super) struct FieldValueGenerator<'a> {
     pub(super) rng: SeededRng,
-    /// On average, one value in this many is extreme. `None` during setup.
+    /// On average, one in this many fields gets an extreme value. `None` for setup requests, which use only ordinary
+    /// values.
     pub(super) extreme_one_in: Option<u64>,
     pub(super) api: &'static str,
     pub(super) learned_values: &'a mut LearnedValues,
     pub(super) image: &'a MetadataImage,
     pub(super) quorum_epoch: i64,
     pub(super) now: Timestamp,
-    /// Earlier values of this request, which later ones must be consistent with.
+    /// The values already chosen for this request. Later fields must be consistent with them.
     pub(super) choices: RequestChoices,
 }
 
@@ -121,7 +122,7 @@ impl FieldValueGenerator<'_> {
         self.extreme_one_in.is_some_and(|rarity| self.one_in(rarity))
     }
 
-    /// Picks a random choice. During the setup, picks each choice in turn.
+    /// Picks a random element of `all`. For setup requests, cycles through the elements in order instead.
     fn pick_or_cycle<T: Copy>(&mut self, all: &[T]) -> T {
         if self.extreme_one_in.is_some() {
             return self.pick(all);

@@ -149,7 +149,8 @@ impl Format {
                 Value::Bytes(take.bytes(length).to_vec())
             }
             (_, "records") => {
-                // Only a response without batches is complete in memory.
+                // Record batches are sent from files and are not in this buffer, so parsing can only continue if the
+                // field is empty.
                 return self.read_length(take, 4) == 0;
             }
             _ => return self.read(take, &field.fields, read),
@@ -158,7 +159,7 @@ impl Format {
         true
     }
 
-    /// Returns 0 for null.
+    /// Reads the length prefix of a string, byte array or array. Returns 0 if the value is null.
     fn read_length(self, take: &mut FuzzInput<'_>, width: usize) -> usize {
         match self.is_flexible {
             true => read_varint(take).saturating_sub(1),

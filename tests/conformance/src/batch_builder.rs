@@ -1,5 +1,5 @@
-//! Hand-built record batches, both valid and invalid. The test harness shares no code with the code under test.
-//! [`crate::batches`] parses them.
+//! Builds valid and invalid record batches by hand, because the test harness must share no code with the broker under
+//! test. [`crate::batches`] is the matching parser.
 
 use crate::batches::crc32c;
 
@@ -10,7 +10,8 @@ pub struct HandcraftedBatch {
     pub base_offset: i64,
     /// The format version. Only 2 is supported.
     pub magic: u8,
-    /// Codec in the lowest three bits, then timestamp type, transactional, control, delete horizon.
+    /// The attribute bits: the compression codec in the lowest three bits, followed by the timestamp type,
+    /// transactional, control and delete horizon flags.
     pub attributes: i16,
     /// The offset of the last record minus that of the first.
     pub last_offset_delta: i32,

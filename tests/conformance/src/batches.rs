@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_edits_change_only_their_fields_and_keep_crc_valid() {
+    fn each_batch_edit_changes_only_its_own_field_and_keeps_crc_valid() {
         let header = [&[2_u8, b'h', 2, b'v'][..]].concat();
         let record = |headers: &[u8]| length_prefixed(&[&[0, 0, 0, 2, b'k', 1][..], headers].concat());
         let build = |headers: &[u8]| {

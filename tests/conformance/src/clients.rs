@@ -1,5 +1,5 @@
-//! A common interface over the clients. Each can produce a file's lines to partition 0 with a given codec, and print
-//! partition 0 line by line.
+//! A common interface to the third-party Kafka clients. Each client can produce the lines of a file to partition 0 with
+//! a given compression codec, and can print the records of partition 0, one per line.
 
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
@@ -77,9 +77,9 @@ impl Client {
         run(command.arg(file), CLIENT_DEADLINE).map(|_| ())
     }
 
-    /// Returns whether this client can read what `producer` compresses with `codec`. The Node client only reads raw
-    /// Snappy blocks, as written by itself and librdkafka. It cannot read the framed format of Java and kafka-python,
-    /// even from Apache Kafka.
+    /// Returns whether this client can read what `producer` compresses with `codec`. The Node client can only read raw
+    /// Snappy blocks, which it and librdkafka write. It cannot read the framed Snappy format that the Java client and
+    /// kafka-python write, even when the broker is Apache Kafka.
     pub(crate) fn can_read(&self, codec: &str, producer: &str) -> bool {
         !(matches!(self, Client::Node(_)) && codec == "snappy" && matches!(producer, "java-console" | "kafka-python"))
     }

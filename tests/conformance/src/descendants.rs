@@ -27,8 +27,8 @@ pub fn adopt_orphans() -> Result<(), TestError> {
     set_child_subreaper(Some(rustix::process::getpid())).context("becoming the child subreaper")
 }
 
-/// Terminates all descendant processes except `spared`, and returns those that did not exit on their own within
-/// `grace`. No other thread may wait for them.
+/// Waits up to `grace` for all descendant processes except `spared` to exit, then kills and returns those that are
+/// still running. No other thread may be waiting for these processes.
 pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>, TestError> {
     let (start, mut killed) = (now(), BTreeMap::new());
     let poll = || {
@@ -37,7 +37,7 @@ pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>
         for (process, pid) in left.iter().filter_map(|process| Some((process, pid(process.pid)?))) {
             if !process.is_zombie && now() - start >= grace {
                 killed.entry(process.pid).or_insert_with(|| describe_process(process.pid));
-                // The process may have exited in the meantime, which is the goal.
+                // Ignore the error: the process may already have exited.
                 let _ = kill_process(pid, Signal::KILL);
             }
             if process.parent == std::process::id() {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn descendants_are_found_transitively_except_spared() {
+    fn descendants_include_grandchildren_but_not_the_spared_subtree() {
         let all = [(2, 1), (3, 2), (4, 3), (5, 2), (6, 5), (7, 1)];
         let all = all.map(|(pid, parent)| Process { pid, parent, is_zombie: false });
         let pids = |spared| descendants(2, &all, spared).iter().map(|process| process.pid).collect::<Vec<_>>();

@@ -85,8 +85,9 @@ fn compare_clients(context: &ScenarioContext<'_>) -> Result<(String, bool), Test
 /// The checked-in page.
 const PAGE: &str = "docs/book/differences.md";
 
-/// Fails if the checked-in page does not match the client results just observed. The rows' expectations are Kafka's
-/// responses, so this only misses a row that no longer holds for Kafka, which `cargo xtask diff` detects.
+/// Fails if the checked-in differences page does not match the client results just observed on Thalweg. Kafka is not
+/// run here: each row's expected output stands in for Kafka's response. If Kafka no longer matches a row, only
+/// `cargo xtask diff` detects it.
 pub(crate) fn check_page(rows: &[Row], ours: &Outcomes) -> Result<(), TestError> {
     let page = std::fs::read_to_string(workspace_root().join(PAGE)).context(PAGE)?;
     let fresh = is_up_to_date(&page, rows, ours);
@@ -183,7 +184,7 @@ mod tests {
     use crate::table::parse;
 
     #[test]
-    fn difference_on_either_broker_is_reported() {
+    fn client_mismatch_on_either_kafka_or_thalweg_is_reported_as_difference() {
         let rows = parse("## one\n> x\nx\n\n## two\n> x\nx\n").expect("the table should parse");
         let outcomes = |second: RowOutcome| {
             vec![("one".to_owned(), "java", RowOutcome::Matched), ("two".to_owned(), "java", second)]
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn section_that_is_not_regenerated_is_preserved() {
+    fn differences_page_keeps_section_that_is_not_regenerated() {
         let page = std::fs::read_to_string(super::workspace_root().join(super::PAGE)).expect("the page should exist");
         let (clients, requests) = split_sections(&page).expect("the page should have both sections");
         assert!(page == format!("{HEADER}{clients}\n{requests}"));
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_page_is_noticed() {
+    fn differences_page_is_stale_when_client_results_change() {
         let rows = parse("## one\n> x\nx\n\n## two\n- java: it cannot\n> x\nx\n").expect("the table should parse");
         let one = |outcome| ("one".to_owned(), "java", outcome);
         let two = || ("two".to_owned(), "java", RowOutcome::UnsupportedByClient("it cannot".to_owned()));

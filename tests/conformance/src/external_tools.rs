@@ -1,8 +1,7 @@
-//! Third-party clients and tools (peers), downloaded once through their package managers and cached.
-//!
-//! They are stored in `$THALWEG_PEERS` or `target/peers`. Each has a manifest in `tests/conformance/peers`, and a copy
-//! next to the installed files shows whether they are up to date. If a peer is unavailable, the test is skipped with an
-//! explanation.
+//! Third-party clients and tools, called peers. They are downloaded once through their package managers and cached.
+//! Peers are stored in `$THALWEG_PEERS` or `target/peers`. Each peer has a manifest in `tests/conformance/peers`. A
+//! copy of the manifest is kept next to the installed files, to detect when they are out of date. If a peer is
+//! unavailable, the test is skipped with an explanation.
 
 use crate::error::{ErrorContext, TestError, fail};
 use crate::process::{run, tail};
@@ -23,7 +22,7 @@ pub fn manifests_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("peers")
 }
 
-/// Returns the peer cache directory.
+/// Returns the directory in which downloaded third-party clients and tools are cached.
 fn cache_dir() -> PathBuf {
     std::env::var_os("THALWEG_PEERS")
         .map_or_else(|| crate::harness::workspace_root().join("target/peers"), PathBuf::from)
@@ -323,7 +322,8 @@ fn skip<T>(reason: impl Into<String>) -> Result<T, TestError> {
     Err(TestError::Skipped(reason.into()))
 }
 
-/// Turns a failed download into a skip, because the peer is unavailable on this machine.
+/// Converts a download failure into a skipped test, because it means that the third-party tool is unavailable on this
+/// machine.
 fn skip_on_error<T>(done: Result<T, TestError>, description: &str) -> Result<(), TestError> {
     match done {
         Ok(_) => Ok(()),

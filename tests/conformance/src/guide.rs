@@ -1,5 +1,5 @@
-//! Extracts the guide's fenced code blocks, so that tests run exactly what a reader would copy, and compares the output that
-//! the guide shows with the real one.
+//! Extracts the fenced code blocks from the user guide, so that tests run exactly the commands that a reader would
+//! copy. Also compares the output shown in the guide with the actual output.
 
 use crate::error::{ErrorContext, TestError, ensure};
 use crate::harness::workspace_root;
@@ -85,7 +85,7 @@ mod tests {
     use super::{Numbers, check_output, parse};
 
     #[test]
-    fn shown_output_must_occur_in_order() {
+    fn output_shown_in_guide_must_appear_in_actual_output_in_order() {
         let check = |shown, numbers| check_output(shown, "id  Xq7\nskipped\ntook 1,204.5 ms\n", numbers).is_ok();
         assert!(check("id ...\n...\ntook 1,204.5 ms", Numbers::Exact));
         assert!(check("took 3 ms", Numbers::Any));

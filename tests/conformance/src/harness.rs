@@ -1,8 +1,7 @@
-//! The context of a test run (the broker under test, the output directory and the shared JVM) and of one scenario (its
-//! directory and nodes).
-//!
-//! A scenario must stop everything that it starts. [`Harness::end`] detects leaks, which would otherwise fail a later
-//! scenario.
+//! Defines two contexts: one for a whole test run (the broker under test, the output directory and the shared JVM) and
+//! one for a single scenario (its directory and nodes).
+//! A scenario must stop everything that it starts. [`Harness::end`] detects leaked processes, threads and clients,
+//! which could otherwise make a later scenario fail.
 
 use crate::descendants;
 use crate::error::{ErrorContext, TestError, fail};
@@ -86,8 +85,8 @@ impl Harness {
         })
     }
 
-    /// Cleans up after a scenario, given its result. Stops anything that it leaked, and turns a pass with leaks into a
-    /// failure.
+    /// Cleans up after a scenario that ended with the result `went`. Stops any process, thread or client that the
+    /// scenario left running. If the scenario passed but left something running, returns a failure.
     pub fn end(&self, went: Result<(), TestError>) -> Result<(), TestError> {
         // A failed scenario stops midway, so leaks are expected and need no grace period.
         let is_failure = matches!(went, Err(TestError::Failed(_)));
@@ -100,8 +99,9 @@ impl Harness {
         }
     }
 
-    /// Stops and returns everything that does not exit on its own within `grace`. If the shared JVM has leaked clients,
-    /// it is stopped too, and the next command starts a new one.
+    /// Waits up to `grace` for the scenario's processes, threads and Java clients to exit, then stops what remains and
+    /// returns its descriptions. If a client has leaked inside the shared JVM, the whole JVM is stopped, and the next
+    /// command starts a new one.
     pub fn terminate_leaked(&self, grace: Duration) -> Result<Vec<String>, TestError> {
         let mut java = self.java.borrow_mut();
         let mut left = match java.as_mut().and_then(|java| java.is_alive().then_some(java)) {
@@ -112,7 +112,8 @@ impl Harness {
             *java = None;
         }
         left.extend(descendants::terminate_all(java.as_ref().map(Java::pid), grace)?);
-        // A thread exits with the process or connection that it serves.
+        // Harness threads need not be stopped explicitly: each exits when the process or connection that it serves
+        // ends.
         let threads = || {
             let mut threads = descendants::threads()?;
             threads.retain(|id, name| !self.threads.contains(id) && name != READER);
@@ -133,7 +134,7 @@ impl Harness {
         if !failures {
             drop(std::fs::remove_file(self.run_dir.join("java.log")));
         }
-        // This intentionally fails if a failed scenario's directory remains.
+        // `remove_dir` only removes an empty directory, so the files of failed scenarios are kept.
         drop(std::fs::remove_dir(&self.run_dir));
     }
 }
@@ -153,12 +154,12 @@ pub struct ScenarioContext<'a> {
 }
 
 impl ScenarioContext<'_> {
-    /// Returns a plan for the broker under test, with its own empty data directory.
+    /// Returns a launch configuration for the broker under test, with a new empty data directory.
     pub fn plan(&self) -> Result<Plan, TestError> {
         self.plan_for(self.harness.target)
     }
 
-    /// Returns a plan for the given broker implementation.
+    /// Returns a launch configuration for the given broker implementation.
     pub fn plan_for(&self, kind: BrokerKind) -> Result<Plan, TestError> {
         self.nodes.set(self.nodes.get() + 1);
         Ok(Plan::new(kind, &self.dir, self.nodes.get(), [self.port(), self.port()]))
@@ -201,7 +202,8 @@ impl ScenarioContext<'_> {
         println!("figure {}: {measurement}", self.name);
     }
 
-    /// Returns the peer, or records this part of the scenario as skipped if the peer is unavailable.
+    /// Unwraps the result of looking up a third-party client or tool. If the tool is unavailable, records `part` of the
+    /// scenario as skipped and returns `None`.
     pub fn peer<T>(&self, part: &str, peer: Result<T, TestError>) -> Result<Option<T>, TestError> {
         match peer {
             Ok(peer) => Ok(Some(peer)),

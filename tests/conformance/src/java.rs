@@ -1,8 +1,7 @@
 //! Runs Kafka's Java clients and tools in one JVM that lives for the whole run (see `java/Peer.java`).
-//!
-//! Commands and responses are numbered, and stdout carries only responses. Any other output on stdout kills the JVM
-//! immediately. Otherwise each later command could receive the previous command's response, and unrelated tests would
-//! fail.
+//! Commands and responses are numbered, and the JVM's stdout carries only responses. If anything else appears on
+//! stdout, the harness kills the JVM immediately. If it kept running, each later command could receive the previous
+//! command's response, and unrelated tests would fail.
 
 use crate::error::{ErrorContext, TestError, ensure, fail};
 use crate::external_tools;
@@ -14,7 +13,8 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-/// The maximum response size in bytes. No tool prints more, so a larger size indicates a broken peer.
+/// The maximum size in bytes of a response from the JVM. No tool prints this much, so a larger size means that the
+/// response is malformed.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The number of stack trace lines shown in a message.
 const MAX_STACK_FRAMES: usize = 20;
@@ -131,7 +131,8 @@ impl Java {
         fail(format!("{}: {reason}; log: {}", describe(), tail(&logged)))
     }
 
-    /// Lists earlier commands whose threads do not exit within `grace`, one per line.
+    /// Waits up to `grace` for the threads started by earlier commands to exit, and returns a description of each
+    /// command that still has running threads.
     pub fn leaked_commands(&mut self, grace: Duration) -> Result<Vec<String>, TestError> {
         let left = self.peer(&["left", &grace.as_millis().to_string()])?;
         Ok(left.lines().map(|line| format!("java {line}")).collect())
@@ -159,7 +160,7 @@ impl Java {
 
     /// Kills the JVM and waits for it to exit.
     fn end(&mut self) {
-        // A JVM that survives this is detected at the end of the scenario.
+        // Ignore the error: if the JVM keeps running, the leak check at the end of the scenario reports it.
         drop(kill(&mut self.child));
     }
 
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn response_is_split_by_declared_lengths() {
+    fn jvm_response_is_split_into_stdout_and_stderr_by_declared_lengths() {
         let mut bytes: &[u8] = b"answer 7 1 5 2\nout\n!er";
         let response = read_response(&mut bytes).expect("well-formed").expect("there should be a response");
         assert_eq!((response.command_id, response.code), (7, 1));

@@ -1,8 +1,7 @@
-//! A black-box harness that runs brokers and peers as real processes. The conformance scenarios and the benchmarks are
-//! built on it.
-//!
-//! It shares no code with the brokers that it drives, contains no scenarios, and terminates every process that it
-//! starts.
+//! A black-box harness that runs brokers and third-party clients as real processes. The conformance scenarios and the
+//! benchmarks are built on it.
+//! The harness shares no code with the brokers that it runs, contains no scenarios itself, and terminates every process
+//! that it starts.
 
 pub mod batch_builder;
 pub mod batches;

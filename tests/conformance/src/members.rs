@@ -1,8 +1,7 @@
-//! A common interface over the consumer group members of all clients, and a checker for their event logs.
-//!
-//! A member is a thread in the shared JVM or a separate process. It prints a line for each assignment, read and commit,
-//! in its own order (see `java/Members.java`). The checker needs no shared clock: offsets alone determine which records
-//! a group may read twice.
+//! A common interface to consumer group members from all client libraries, and a checker for their event logs.
+//! A member runs as a thread in the shared JVM or as a separate process. It prints one line for each assignment, read
+//! and commit, in the order in which they happen (see `java/Members.java`). The checker does not need a clock shared
+//! between members, because offsets alone determine which records a group may read twice.
 
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
@@ -36,8 +35,8 @@ enum MemberLauncher {
 pub(crate) struct ClientVariant {
     /// The name used for this client's groups.
     pub(crate) name: &'static str,
-    /// Whether a member only commits partitions that it owns. The Node client retries a rejected commit in the next
-    /// generation.
+    /// Whether this client only commits offsets for partitions that it currently owns. This is `false` for the Node
+    /// client, which retries a rejected commit in the next generation.
     pub(crate) commits_only_owned: bool,
     launcher: MemberLauncher,
     options: &'static [&'static str],
@@ -308,9 +307,9 @@ pub(crate) struct GroupCheckResult {
     pub(crate) reread_count: u64,
 }
 
-/// Checks that every record up to `ends` was read, and that no member started below an offset committed by an earlier
-/// one. Therefore only records after a departed member's last commit are reread, and committed offsets never go
-/// backward.
+/// Checks that the group read every record up to `ends`, and that no member started reading below an offset that an
+/// earlier owner of the partition had committed. Together, these checks ensure that committed offsets never go
+/// backward, and that a record is only reread if its previous reader left without committing it.
 pub(crate) fn check_group(
     group: &str,
     lines: &[(String, Vec<String>)],
@@ -386,7 +385,8 @@ fn check_partition(
     end: u64,
     commits_its_own: bool,
 ) -> Result<(u64, u64), TestError> {
-    // Of two ownership periods that start at the same offset, the one that committed nothing came first.
+    // If two ownership periods start at the same offset, the period without a commit must have come first, because a
+    // commit would have moved the next owner's start offset.
     sessions.sort_by_key(|session| (session.start_offset, session.committed.unwrap_or(session.start_offset)));
     let all = || sessions.iter().map(OwnershipPeriod::describe).collect::<Vec<_>>().join("; ");
     let (mut covered, mut committed, mut again) = (0, 0, 0);
@@ -424,7 +424,7 @@ mod tests {
     const FIRST_MEMBER_LOG: &str = "assigned 0; read 0 0 4; committed 0 4; read 0 4 6";
 
     #[test]
-    fn uncommitted_records_may_be_reread() {
+    fn group_check_allows_rereading_records_after_last_commit() {
         assert_eq!(reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 4 10")]), Ok(2));
         assert_eq!(reread_count(&[("b", "assigned 0; read 0 6 10; committed 0 10"), ("a", FIRST_MEMBER_LOG)]), Ok(0));
         assert_eq!(

@@ -110,7 +110,8 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for at in 1..=self.len {
-            // Deleting a namespace that was never created fails. Its link is deleted along with it.
+            // Ignore the error, which occurs if the namespace was never created. Deleting a namespace also deletes its
+            // network link.
             let _ = run_ip(&format!("netns delete {}", self.namespace_name(at)));
         }
         let _ = run_ip(&format!("link delete {}", self.name));

@@ -13,8 +13,8 @@ use std::time::Duration;
 /// Disables time-based retention. Test records have fixed timestamps from years ago, so with the default of one week
 /// they would be deleted 30 seconds after startup, before a slow machine has read them.
 const RETENTION: (&str, &str) = ("log.retention.ms", "-1");
-/// Disables lag history. Its topic is created at a ten-minute mark of the wall clock, so some runs of a test would see
-/// an extra topic.
+/// Disables consumer lag history. The broker creates the history topic when the wall clock reaches a multiple of ten
+/// minutes, so a test would see an extra topic in some runs but not in others.
 const DISABLE_LAG_HISTORY: (&str, &str) = ("thalweg.group.lag.history", "false");
 
 /// A broker implementation.
@@ -46,7 +46,8 @@ pub struct Plan {
     pub controller_port: u16,
     /// The advertised client port, if it differs from `port`.
     advertised_port: Option<u16>,
-    /// The path of `server.properties`. Kafka always uses it; Thalweg does after [`Plan::use_config_file`].
+    /// The path of `server.properties`. Kafka always reads this file; Thalweg only reads it after
+    /// [`Plan::with_config_file`].
     pub config: PathBuf,
     uses_config_file: bool,
     uses_benchmark_flags: bool,
@@ -94,7 +95,7 @@ impl Plan {
         }
     }
 
-    /// Makes the plans nodes 1, 2 and so on of one cluster with a static quorum.
+    /// Configures `plans` as the nodes of one cluster with a static quorum, with node IDs starting at 1.
     #[must_use]
     pub fn static_cluster(plans: Vec<Plan>) -> Vec<Plan> {
         let voter = |(id, plan): (usize, &Plan)| format!("{id}@{}:{}", plan.host, plan.controller_port);
@@ -114,8 +115,8 @@ impl Plan {
         Ok((plans, running))
     }
 
-    /// Makes the plans nodes of one cluster with a dynamic quorum. Each node's initial membership is set when it is
-    /// formatted.
+    /// Configures `plans` as the nodes of one cluster with a dynamic quorum. Whether a node starts as a voter is
+    /// decided when it is formatted.
     #[must_use]
     pub fn dynamic_cluster(plans: Vec<Plan>) -> Vec<Plan> {
         let server = |plan: &Plan| format!("{}:{}", plan.host, plan.controller_port);
@@ -138,7 +139,8 @@ impl Plan {
         self.with_wrapper(through).with_config("thalweg.insecure.listeners", "true")
     }
 
-    /// Starts the broker through a wrapper command. The wrapper must become the node's process.
+    /// Starts the broker through a wrapper command. The wrapper must `exec` the broker, so that the spawned process is
+    /// the broker itself.
     #[must_use]
     pub fn with_wrapper(mut self, wrapper: &[String]) -> Plan {
         self.wrapper = wrapper.to_vec();
@@ -187,7 +189,8 @@ impl Plan {
         self.with_config_file()
     }
 
-    /// Uses the settings of Kafka's own start scripts, which suit measurements rather than fast startup.
+    /// Configures the broker for benchmarks: restores the default retention and lag history, and gives Kafka the JVM
+    /// flags of its own start scripts instead of the flags for fast startup.
     pub fn with_benchmark_flags(mut self) -> Plan {
         self.uses_benchmark_flags = true;
         self.settings.retain(|(key, _)| key != DISABLE_LAG_HISTORY.0);

@@ -1,7 +1,7 @@
-//! Child processes with deadlines. Nothing here sleeps for a fixed time: it waits for an exit or an output line, and
-//! fails at the deadline.
-//!
-//! A process that outlives its owner is killed, by PID and never by name.
+//! Runs child processes with deadlines. No function here sleeps for a fixed time: each waits for a process to exit or
+//! to print a line, and fails at the deadline.
+//! A process that is still running when its handle is dropped is killed. Processes are always killed by PID, never by
+//! name.
 
 use crate::error::{ErrorContext, TestError, fail};
 pub use rustix::process::Signal;
@@ -14,14 +14,15 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The timeout for a client or node operation that takes seconds on an idle machine. It is generous so that only hangs
-/// fail, not a machine that is busy compiling.
+/// The timeout for client and node operations that take a few seconds on an idle machine. It is long so that only a
+/// real hang times out, even on a machine that is busy compiling.
 pub const CLIENT_DEADLINE: Duration = Duration::from_secs(300);
 /// How long to wait for the output of a killed process. One of its children may still hold the pipes open.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of output lines kept for error messages and waiting. A busy group member prints 75 per second.
 const MAX_BUFFERED_LINES: usize = 200_000;
-/// A placeholder for all dropped lines, so that a scenario that misses one shows why.
+/// The line that stands in for all output beyond [`MAX_BUFFERED_LINES`]. If a scenario fails because it missed a
+/// dropped line, this marker shows the reason.
 const LINES_DROPPED_MARKER: &str = "failed to keep more lines of this process: see its log file";
 
 /// Returns the real time. The harness measures and waits for real processes.
@@ -47,7 +48,8 @@ pub fn poll_until<T>(
         if now() >= until {
             return fail(format!("{} after {deadline:?}", otherwise()));
         }
-        // This pause is not for timing. It yields the core, which the awaited process may need.
+        // Pause between polls to free the CPU core, which the awaited process may need. No test depends on the length
+        // of this pause.
         std::thread::park_timeout(POLL_INTERVAL);
     }
 }
@@ -126,7 +128,7 @@ pub fn run_unchecked(command: &mut Command, deadline: Duration) -> Result<Comman
 fn read_all(from: Option<impl Read>) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(mut from) = from {
-        // A broken pipe ends the output; the exit status shows why.
+        // Ignore a read error and keep the output read so far. The exit status shows what went wrong.
         drop(from.read_to_end(&mut bytes));
     }
     bytes
@@ -329,7 +331,7 @@ impl ChildProcess {
 
 impl Drop for ChildProcess {
     fn drop(&mut self) {
-        // A process that survives this is detected at the end of the scenario.
+        // Ignore the error: if the process keeps running, the leak check at the end of the scenario reports it.
         drop(kill(&mut self.child));
     }
 }
@@ -417,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn dropped_output_lines_are_marked() {
+    fn output_beyond_line_limit_is_replaced_by_marker_line() {
         let log = std::env::temp_dir().join(format!("conformance-lines-{}.log", std::process::id()));
         let running = ChildProcess::start(&mut shell(&format!("seq {}", MAX_BUFFERED_LINES + 5)), &log)
             .expect("the process should start");
@@ -430,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn await_line_finds_line_and_fails_after_exit() {
+    fn await_line_fails_if_process_exits_without_printing_the_line() {
         let log = std::env::temp_dir().join(format!("conformance-{}.log", std::process::id()));
         let running = ChildProcess::start(&mut shell("echo one; echo ready x:1; exec cat"), &log)
             .expect("the process should start");

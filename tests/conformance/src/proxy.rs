@@ -15,7 +15,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The maximum frame size in bytes. No scenario sends a larger one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
-/// The correlation ID bit that marks a duplicated request. Clients count up from 0 or 1.
+/// The bit that the proxy sets in the correlation ID of a request that it has duplicated. Real correlation IDs never
+/// have this bit, because clients count up from 0 or 1.
 const DUPLICATE_ID_BIT: i32 = 0x4000_0000;
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -30,7 +31,7 @@ pub enum ProxyFault {
     NoFault,
     /// Fetched batches have invalid CRCs.
     WrongCrc,
-    /// The second batch is dropped from fetches of three or more batches.
+    /// The proxy removes the second batch from each Fetch response that has three or more batches.
     LostBatch,
     /// Every produced batch is appended twice.
     DuplicatedBatch,
@@ -44,13 +45,13 @@ pub enum ProxyFault {
     ReplayedRecords,
     /// All of a group's commits after the first are acknowledged but discarded.
     LostCommit,
-    /// The first Produce response for each batch is dropped along with its connection, forcing a retry. This is the
-    /// control case for idempotence.
+    /// The proxy drops the first Produce response for each batch and closes the connection, which forces a retry. An
+    /// idempotent producer must pass this case without duplicates.
     LostResponses,
     /// Produce responses are dropped, and producer IDs are stripped, so that retries are not deduplicated.
     StrippedProducerIds,
-    /// Commits from an older generation are rewritten to the current one. Supports JoinGroup up to version 5 and
-    /// OffsetCommit up to version 7.
+    /// The proxy rewrites the generation ID of an OffsetCommit from an older generation to the current one, so that the
+    /// broker accepts the stale commit. Supports JoinGroup up to version 5 and OffsetCommit up to version 7.
     StaleGeneration,
 }
 
@@ -85,7 +86,8 @@ enum ResponseAction {
     Disconnect,
     /// Send this response instead.
     Replace(Vec<u8>),
-    /// Save the response for later commits of this group.
+    /// Save the response under this group ID, so that the proxy can replay it for the group's later commits, which it
+    /// discards.
     Save(Vec<u8>),
 }
 
@@ -138,7 +140,7 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.stopping.store(true, Ordering::Relaxed);
-        // This only wakes the accept thread. Failure means that it has already exited.
+        // This connection only serves to wake the accept thread. If connecting fails, that thread has already exited.
         drop(TcpStream::connect(&self.address));
     }
 }
@@ -295,7 +297,7 @@ impl ConnectionState {
         }
     }
 
-    /// Returns the first fetched batches, moved to the offsets of `batches`.
+    /// Returns the batches of the first Fetch response, with their base offsets changed to those of `batches`.
     fn replay_first_fetch(&self, batches: Vec<Batch>) -> Vec<Batch> {
         let mut first = self.global_state.first_fetched_batches.lock().unwrap_or_else(PoisonError::into_inner);
         let base_offset = batches.first().map_or(0, Batch::base_offset);
@@ -349,8 +351,8 @@ fn corrupt_batches(mutant: ProxyFault, mut batches: Vec<Batch>) -> Vec<Batch> {
     }
 }
 
-/// Applies `change` to each run of complete record batches in a frame, and updates the preceding length: an int32, or
-/// in flexible versions an unsigned varint of the length plus one.
+/// Finds each sequence of complete record batches in a frame, applies `change` to it, and updates its length prefix.
+/// The prefix is an int32, or in flexible versions an unsigned varint that holds the length plus one.
 fn map_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>) -> Vec<Batch>) -> Vec<u8> {
     let (mut out, mut copied, mut at) = (Vec::with_capacity(frame.len()), 0, 0);
     while at < frame.len() {
@@ -390,7 +392,8 @@ fn find_batches_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, us
         let len = usize::try_from(int(frame, at.checked_sub(4)?)).ok()?;
         return is_complete(len).map(|len| (4, len));
     }
-    // Preceding bytes of another field may look like part of a longer varint. Use the longest one that is valid.
+    // The start of the length varint is ambiguous, because the last bytes of the previous field can look like part of
+    // it. Use the longest varint that gives a valid length.
     (1..=5.min(at)).rev().find_map(|prefix| {
         let len = usize::try_from(varint(&frame[at - prefix..at])?).ok()?.checked_sub(1)?;
         is_complete(len).map(|len| (prefix, len))
@@ -441,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_found_and_other_bytes_are_unchanged() {
+    fn map_batches_without_changes_returns_the_original_frame() {
         for flexible in [false, true] {
             for batches in [three_batches(), vec![example_batch(0, b"x")]] {
                 let frame = frame(flexible, &batches);

@@ -9,7 +9,8 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The timeout per scenario. The longest takes minutes, and the first may have to download clients.
+/// The timeout for each scenario. The slowest scenario takes minutes, and the first one to run may also have to
+/// download clients.
 const SCENARIO_DEADLINE: Duration = Duration::from_secs(3_600);
 
 /// Counts of scenario results.

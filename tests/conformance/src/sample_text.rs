@@ -1,6 +1,6 @@
-//! Generates any amount of real text by repeating the repository's own, each repetition under a different heading.
-//!
-//! Empty lines are omitted, because kcat sends each line as a record but skips empty ones.
+//! Generates any amount of realistic text by repeating the text of this repository's own files. Each repetition gets a
+//! different heading.
+//! Empty lines are omitted, because kcat sends each line as a record but skips empty lines.
 
 use conformance::error::{ErrorContext, TestError, ensure};
 use std::fs::File;

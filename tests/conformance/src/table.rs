@@ -26,11 +26,13 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long an eventual step is retried.
+/// How long a `>?` step is retried until its output matches the expectation.
 const EVENTUAL_DEADLINE: Duration = Duration::from_secs(60);
-/// The number of consecutive identical outputs required to record an eventual step's expectation.
+/// When expectations are being recorded, the number of times in a row that a retried (`>?`) step must give the same
+/// output before that output is accepted.
 const STABLE_OUTPUT_COUNT: usize = 20;
-/// Timestamps at or above this come from the current run. Rows set timestamps in November 2023.
+/// The lowest timestamp that counts as generated during the current run. The timestamps that table rows set explicitly
+/// are lower, in November 2023.
 const CURRENT_RUN_MIN_TIMESTAMP_MS: u64 = 1_701_000_000_000;
 
 /// The table files, in execution order.
@@ -84,7 +86,9 @@ impl TargetNodes {
         TargetNodes { data: data.to_owned(), other_addresses: Vec::new() }
     }
 
-    /// Adapts a command to the cluster size. An explicit replica count in a row is always meant to be too large.
+    /// Sets the replication factor of a `create` command for a multi-node cluster. By default, the topic gets a replica
+    /// on every node. A row only gives an explicit replica count to test one that is too large, so that count becomes
+    /// the number of nodes plus one.
     fn command(&self, command: String) -> String {
         let nodes = 1 + self.other_addresses.len();
         match command.split_once(" replicas=") {
@@ -208,7 +212,7 @@ impl Row {
             if self.steps[at].kind == StepKind::Check {
                 continue;
             }
-            // An eventual step has settled once it repeatedly gives the same output.
+            // Treat the output of a retried step as final once it has been the same several times in a row.
             let mut same = 0;
             while same < if self.steps[at].kind == StepKind::Eventual { STABLE_OUTPUT_COUNT } else { 1 } {
                 let once = Step { kind: StepKind::Once, ..self.steps[at].clone() };
@@ -220,7 +224,8 @@ impl Row {
         Ok(())
     }
 
-    /// Checks that another client computes the expected digests of the topic that `writer` filled for a shared row.
+    /// For a row marked `shared`, checks that another client can read the topic that `writer` wrote and computes the
+    /// expected digests.
     pub(crate) fn check_read_by(
         &self,
         reader: &mut TablePeer,
@@ -262,8 +267,9 @@ impl Row {
     }
 }
 
-/// Waits until all partitions of a new topic have a leader. They come up one at a time, and if an idempotent producer's
-/// first batch arrives too early, Kafka accepts the second and then rejects the first forever.
+/// Waits until all partitions of a new topic have a leader. Partitions become available one at a time. If an idempotent
+/// producer's first batch arrives before its partition is ready, Kafka may accept the second batch and then reject
+/// every retry of the first.
 pub(crate) fn await_leaders<'a>(create: &str, nodes: impl IntoIterator<Item = &'a String>) -> Result<(), TestError> {
     let until = now() + EVENTUAL_DEADLINE;
     let mut words = create.split(' ').skip(1);

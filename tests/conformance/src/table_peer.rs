@@ -1,6 +1,5 @@
-//! The peers for the scenario table: one program per client family, which responds to commands with canonical output
-//! lines.
-//!
+//! Runs the client programs (peers) that execute the scenario table. There is one program per client library, and each
+//! responds to commands with output lines in a common format.
 //! A command is one line of words. A response is any number of lines, followed by a line with a single dot. The README
 //! in this directory describes the commands.
 
@@ -15,15 +14,16 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-/// The response timeout. Peers time out on their own after 40 s and report it, so a later response indicates a broken
-/// peer.
+/// How long to wait for a client program's response. Each program gives up on an operation after 40 s and reports that,
+/// so a program that stays silent this long is broken.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(100);
 /// The maximum number of buffered response lines.
 const MAX_BUFFERED_LINES: usize = 1_024;
 
-/// The client families, by the names used in the table's limitations.
+/// The client libraries that run the scenario table, under the names that table rows use to mark a client as
+/// unsupported.
 pub const CLIENT_FAMILIES: &[&str] = &["java", "librdkafka", "go", "node", "kafka-python", "kcat"];
-/// Additional families, which only run the rows that name them.
+/// Additional client libraries. Each only runs the table rows that list it in an `also` line.
 pub const EXTRA_FAMILIES: &[&str] = &["sarama", "kafkajs"];
 
 /// A running peer.
@@ -90,7 +90,7 @@ impl TablePeer {
 
 impl Drop for TablePeer {
     fn drop(&mut self) {
-        // A peer that survives this is detected at the end of the scenario.
+        // Ignore the error: if the client program keeps running, the leak check at the end of the scenario reports it.
         drop(kill(&mut self.child));
     }
 }

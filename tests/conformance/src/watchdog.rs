@@ -1,7 +1,6 @@
-//! A timeout for a whole scenario, in case some wait has none of its own.
-//!
-//! Nearly every wait is for a process and ends when that process is killed. The scenario then fails, and the others
-//! still run.
+//! A timeout for a whole scenario, as a safety net for waits that have no timeout of their own.
+//! On timeout, the watchdog kills the scenario's processes. That ends nearly every wait, so the scenario fails and the
+//! remaining scenarios still run.
 
 use crate::descendants;
 use crate::error::{ErrorContext, TestError};
@@ -9,7 +8,7 @@ use crate::process::CLIENT_DEADLINE;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// How long a scenario has to fail after its processes were killed.
+/// How long the watchdog waits for a timed-out scenario to return after killing its processes.
 const POST_KILL_TIMEOUT: Duration = CLIENT_DEADLINE.saturating_mul(3);
 
 /// Monitors one scenario at a time from a separate thread.

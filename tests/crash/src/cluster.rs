@@ -24,7 +24,7 @@ pub enum NodeFault {
     Kill,
     /// SIGTERM.
     Terminate,
-    /// SIGSTOP: the machine responds, but the process does not.
+    /// SIGSTOP: the node's machine stays reachable, but the process stops responding.
     Pause,
     /// A network partition.
     Isolate(PartitionDirection),
@@ -36,7 +36,7 @@ pub enum NodeFault {
     ClusterPowerLoss(volume::PowerLossMode),
 }
 
-/// The sequence of power losses: five on a single node and one on all nodes.
+/// The power losses that a run injects in turn: five that each hit one node, and one that hits all nodes.
 pub const POWER_LOSSES: [NodeFault; 6] = [
     NodeFault::PowerLoss(JournalLost),
     NodeFault::ClusterPowerLoss(JournalLost),
@@ -46,10 +46,10 @@ pub const POWER_LOSSES: [NodeFault; 6] = [
     NodeFault::PowerLoss(JournalLost),
 ];
 
-/// The resource that each node has to itself.
+/// How the nodes are isolated from each other. This determines which faults can be injected into a single node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeIsolation {
-    /// Only a process.
+    /// Each node has its own process, and shares the network and file system with the other nodes.
     Process,
     /// A network namespace, which allows network partitions.
     NetworkNamespace,
@@ -64,11 +64,13 @@ struct Member {
     process: Option<ChildProcess>,
     /// The fault that makes the running node unresponsive, if any.
     active_fault: Option<NodeFault>,
-    /// Declared after the process, so that it is unmounted after the process has exited.
+    /// The node's dedicated file system, if any. This field is declared after the process, so that on drop the process
+    /// exits before the file system is unmounted.
     volume: Option<Volume>,
 }
 
-/// Nodes 1 to 3. At most one is down or unresponsive at a time, except in a full outage.
+/// A cluster of nodes 1 to 3. At most one node is down or unresponsive at a time, except when all nodes lose power
+/// together.
 pub struct Cluster<'a> {
     ctx: &'a ScenarioContext<'a>,
     members: Vec<Member>,
@@ -82,8 +84,8 @@ impl<'a> Cluster<'a> {
         Cluster::start_with_version(context, isolation, None)
     }
 
-    /// Starts the nodes, formatted and run by the `older` version if given. Each clean shutdown of a node then switches
-    /// it to the other version.
+    /// Starts the nodes. If an `older` binary is given, it formats and runs the nodes at first. After each clean
+    /// shutdown, a node then switches between the older binary and the current build.
     pub fn start_with_version(
         context: &'a ScenarioContext<'a>,
         isolation: NodeIsolation,
@@ -218,7 +220,8 @@ impl<'a> Cluster<'a> {
         poll_until(CLIENT_DEADLINE, || "there is no coordinator".to_owned(), found)
     }
 
-    /// Returns the response of the first node that responds. A node that was just killed does not.
+    /// Sends `request` to each node in turn and returns the first response. Trying several nodes is necessary because
+    /// one may have just been killed.
     fn send_to_any_node(&self, request: &Request) -> Option<Vec<u8>> {
         self.members.iter().find_map(|member| member.connect().and_then(|mut to| to.call(request).ok()))
     }
@@ -255,8 +258,8 @@ fn terminate(node: ChildProcess) -> Result<(), TestError> {
     ensure(status.success(), || format!("a node exited with {status} after SIGTERM"))
 }
 
-/// Cuts the power of these nodes. They are suspended first, because a node without power cannot report that its disk
-/// has failed.
+/// Cuts the power of `members`. Their processes are suspended first; otherwise they could report the disk failure,
+/// which a node that has really lost power cannot do.
 fn cut_power(members: &mut [Member], mode: volume::PowerLossMode) -> Result<(), TestError> {
     members.iter().filter_map(|member| member.process.as_ref()).try_for_each(ChildProcess::pause)?;
     for member in members {
@@ -356,8 +359,9 @@ impl Reader {
         Ok(self.next == fetched.stable)
     }
 
-    /// Reads up to the last stable offset and until there are `at_least` values. A partitioned node acts as leader
-    /// until it learns of its successor, and has fewer records.
+    /// Reads until the last stable offset is reached and at least `at_least` values have been read. The minimum is
+    /// needed because a leader that is cut off from the network keeps serving its shorter log until it learns that it
+    /// was replaced.
     pub fn read_all(&mut self, cluster: &Cluster<'_>, at_least: usize) -> Result<(), TestError> {
         let message =
             format!("failed to read {}-{} to its end; expected at least {at_least} values", self.topic, self.partition);

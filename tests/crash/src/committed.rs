@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn only_aborted_records_are_skipped() {
+    fn committed_read_skips_only_records_of_aborted_transactions() {
         let log = [
             batch(7, 0, TRANSACTIONAL),
             batch(8, 2, TRANSACTIONAL),

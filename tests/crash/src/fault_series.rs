@@ -1,8 +1,7 @@
-//! Injects a series of faults into one node under load, and checks the surviving data after each.
-//!
-//! The series is split into rounds of several faults on the same data. Each round ends with all batches acknowledged, a
-//! clean shutdown, a full verification and one more start. This module only injects faults; the history checker
-//! validates the result.
+//! Injects a series of faults into one node under load, and checks the surviving data after each fault.
+//! The series is split into rounds, each with several faults on the same data. At the end of a round, the harness waits
+//! until all batches are acknowledged, shuts the node down cleanly, verifies all data, and starts the node once more.
+//! This module only injects the faults; the history checker validates the result.
 
 use crate::load::{Cast, Load, NodeState, read_log};
 use crate::node::{Node, Plan};
@@ -36,8 +35,8 @@ pub enum NodeFault {
         /// Whether to send SIGSTOP first.
         suspend_first: bool,
     },
-    /// SIGKILL, a restart, a full read, and then an immediate power loss. Whatever a recovered log exposes must also be
-    /// on disk.
+    /// Kills the node with SIGKILL, restarts it, reads all records, and then immediately cuts the power. This checks
+    /// that every record that a recovered log exposes to consumers is also on disk.
     KillThenPowerLoss,
 }
 
@@ -152,7 +151,8 @@ struct FaultRound {
 impl FaultRound {
     fn new(storm: &FaultSeries<'_>, seed: u64) -> Result<FaultRound, TestError> {
         let mut rng = Rng::new(seed);
-        // In writeback mode a file may have grown over blocks that were never written.
+        // Sometimes mount ext4 in writeback mode, in which a file can be extended over blocks that were never written
+        // before a power loss.
         let options = if rng.one_in(3) { ",data=writeback,nodelalloc" } else { "" };
         let volume = match Volume::ext4(storm.dir, "volume", 1024, options) {
             // A kill preserves the page cache, so any file system will do.
@@ -168,13 +168,15 @@ impl FaultRound {
             .with_config("replica.high.watermark.checkpoint.interval.ms", 500);
         let load = Load::start(storm.cast, seed)?;
         let node = plan.start()?;
-        // A full index rolls the segment, so a small index gives segments below the minimum of `segment.bytes`.
+        // Use the index size to control the segment size: a full index rolls the segment, which gives segments smaller
+        // than the minimum allowed for `segment.bytes`.
         let index = [48, 240, 2_400, 10_485_760][usize::try_from(rng.below(4)).unwrap_or(0)].to_string();
         load.create_topic(&node.address, &[("segment.index.bytes", &index), ("retention.ms", "-1")])?;
         let node = if storm.wrapper.is_empty() {
             node
         } else {
-            // Get the formatted log directory's files on disk first, because the faults target records.
+            // Stop the node cleanly once, so that the newly formatted log directory is on disk. The faults are meant to
+            // hit records, not the formatting.
             node.stop()?;
             plan.wrapper.clone_from(&storm.wrapper);
             plan.start()?
@@ -276,13 +278,14 @@ impl FaultRound {
         Ok(())
     }
 
-    /// Picks random ranges of the data files. They are small, because the kernel merges adjacent ones into large
-    /// writes.
+    /// Picks random ranges of the data files to write back to disk before a power loss. The ranges are small, because
+    /// the kernel merges adjacent ranges into large writes.
     fn random_file_ranges(&mut self) -> Result<Vec<(PathBuf, u64, u64)>, TestError> {
         let mut files = Vec::new();
         for dir in std::fs::read_dir(&self.data).context(self.data.display())? {
             let dir = dir.context(self.data.display())?.path();
-            // Directories and files are created and deleted under the load.
+            // Skip a directory that cannot be read, because the load creates and deletes directories and files
+            // concurrently.
             let Ok(inside) = std::fs::read_dir(&dir) else { continue };
             files.extend(inside.flatten().map(|entry| entry.path()));
         }

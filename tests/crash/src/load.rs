@@ -1,8 +1,7 @@
 //! Load generators that keep running through every crash: producers of each kind, consumers, offset committers, and a
 //! client that creates and deletes topics.
-//!
-//! Each runs on its own thread and waits at a gate while the node is down. They only record a history and do not check
-//! it.
+//! Each client runs on its own thread and blocks at a shared gate while the node is down. The clients only record a
+//! history of their requests and responses; they do not check it.
 
 mod committer;
 mod gate;
@@ -55,7 +54,7 @@ pub struct Cast {
     pub topics: bool,
     /// The maximum number of records per batch.
     pub batch_records_max: u64,
-    /// The maximum number of value bytes after the value's identifier.
+    /// The maximum number of padding bytes that follow the identifier in each record value.
     pub max_padding_bytes: u64,
     /// The number of partitions per request.
     pub partitions_per_request: usize,
@@ -84,7 +83,7 @@ pub struct SharedState {
     gate: ClientGate,
     logical_clock: AtomicU64,
     events: Mutex<Vec<Event>>,
-    /// Whether clients may only retry unacknowledged requests.
+    /// Whether the load is draining: clients may retry unacknowledged requests, but must not start new ones.
     draining: AtomicBool,
     /// Whether a power loss is in progress, during which responses are discarded.
     power_loss_active: AtomicBool,
@@ -96,8 +95,9 @@ impl SharedState {
         self.logical_clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// Receives the next response, or fails if a power loss is in progress. A client that trusted a node without a disk
-    /// would continue from state that does not exist, such as the next sequence number.
+    /// Receives the next response, or fails if a simulated power loss is in progress. During a power loss the node may
+    /// still respond although its disk is gone. A client that trusted such a response would advance its state, such as
+    /// its sequence number, past data that was lost.
     fn receive_response(&self, connection: &mut Connection) -> Result<Vec<u8>, TestError> {
         let body = connection.receive()?;
         if self.power_loss_active.load(Ordering::SeqCst) { fail("a power loss is in progress") } else { Ok(body) }
@@ -137,9 +137,9 @@ trait Client: Send {
         world: &SharedState,
         events: &mut Vec<Event>,
     ) -> Result<(), TestError>;
-    /// Records the requests that will get no response on this connection.
+    /// Adds the in-flight requests to `events` with an unknown outcome, because their connection has ended.
     fn abandon_in_flight(&mut self, world: &SharedState, events: &mut Vec<Event>);
-    /// Returns whether everything that the client needs acknowledged has been.
+    /// Returns whether the client has no unacknowledged requests that it still needs to retry.
     fn is_done(&self) -> bool;
 }
 
@@ -215,7 +215,8 @@ impl Load {
         self.shared.power_loss_active.store(true, Ordering::SeqCst);
     }
 
-    /// Accepts responses again. Any node that responds from now on has its disk.
+    /// Stops discarding responses after a simulated power loss. Call this once the node that lost its disk can no
+    /// longer respond.
     pub fn accept_responses(&self) {
         self.shared.power_loss_active.store(false, Ordering::SeqCst);
         self.shared.gate.set_blocked(false);
@@ -277,8 +278,8 @@ impl Drop for Load {
     fn drop(&mut self) {
         self.shared.gate.end();
         for thread in self.threads.drain(..) {
-            // A client that panicked has already printed that to stderr, and its scenario fails on the missing
-            // acknowledgements.
+            // Ignore the join error. A client that panicked has already printed its message to stderr, and the scenario
+            // fails because of the missing acknowledgements.
             drop(thread.join());
         }
     }

@@ -79,7 +79,8 @@ impl Plan {
                 Command::new(external_tools::thalweg()?).args(["storage", "verify"]).arg(dir),
                 CLIENT_DEADLINE,
             )?;
-            // Stray and deleted directories are no longer logs, so crash damage in them is never recovered.
+            // Ignore errors in `-stray` and `-delete` directories. The node no longer treats them as logs, so it never
+            // repairs crash damage in them.
             let is_stray_or_deleted = |line: &str| line.contains("-stray/") || line.contains("-delete/");
             let text = output.stdout_text();
             let faults =

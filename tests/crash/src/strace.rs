@@ -25,7 +25,8 @@ pub fn threads(pid: u32, name: &str) -> Result<Vec<u32>, TestError> {
     Ok(found)
 }
 
-/// Makes a thread's `nth` next `call` fail with `error`. All write and sync calls are logged to `trace`.
+/// Makes the `nth` upcoming invocation of the system call `call` in a thread fail with `error`. All write and sync
+/// calls are logged to `trace`.
 pub fn inject_syscall_error(
     thread: u32,
     call: &str,
@@ -78,7 +79,7 @@ fn require_strace() -> Result<(), TestError> {
         return Ok(());
     }
     for args in [&["update"][..], &["install", "-y", "--no-install-recommends", "strace"]] {
-        // Success is checked below.
+        // Ignore the result of `apt-get`. The code below checks whether strace is now installed.
         drop(run(Command::new("apt-get").args(args), CLIENT_DEADLINE));
     }
     if works() {

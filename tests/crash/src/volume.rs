@@ -12,7 +12,8 @@ use std::process::Command;
 /// The effect of a power loss on the ext4 journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PowerLossMode {
-    /// The running journal transaction is written first, so file names and sizes may survive without their data.
+    /// The current journal transaction is written to disk before the power loss, so file names and sizes may survive
+    /// without the files' data.
     JournalKept,
     /// The running journal transaction is lost.
     JournalLost,
@@ -126,8 +127,9 @@ impl Drop for Volume {
     }
 }
 
-/// Returns the image path, in `/dev/shm` if available, so that the machine's disk neither slows the test nor wears out.
-/// What a power loss destroys is determined above the image, in the page cache and journal of the mounted file system.
+/// Returns the path for a disk image. Uses `/dev/shm` if available, so that the test neither waits for the machine's
+/// disk nor wears it out. This does not weaken the test, because a simulated power loss discards data in the page cache
+/// and journal of the mounted file system, not in the image.
 fn image(dir: &Path, name: &str) -> PathBuf {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() {

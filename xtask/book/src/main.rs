@@ -1,6 +1,6 @@
-//! `cargo xtask book`: generates the guide's pages that are derived from tables in the code.
-//!
-//! Each page is a pure function of the tables, and a test checks that it is up to date.
+//! `cargo xtask book`: generates the guide's reference pages from the tables in the code, such as the config and metric
+//! definitions.
+//! Each page depends only on those tables, and a test checks that the checked-in page is up to date.
 
 use config::{ConfigSupport, Row, Update, client_metrics_rows, documentation, group_rows, node_rows, topic_rows};
 use std::path::{Path, PathBuf};

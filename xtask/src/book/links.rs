@@ -1,5 +1,5 @@
-//! Checks the relative links of the built guide. Working on the HTML also catches links to pages that exist in the
-//! repository but are missing from `SUMMARY.md`, and links to renamed headings.
+//! Checks the relative links in the built guide. Checking the generated HTML instead of the Markdown also catches links
+//! to renamed headings, and links to pages that exist in the repository but are missing from `SUMMARY.md`.
 
 use crate::tidy::resolve_relative;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ type Site = BTreeMap<String, String>;
 pub(super) fn find_broken(dir: &Path) -> Result<Vec<String>, String> {
     let mut site = Site::new();
     read_site(dir, "", &mut site).map_err(|error| format!("failed to read {}: {error}", dir.display()))?;
-    // This page repeats all others.
+    // Do not check the links in `print.html`, because it is a copy of all the other pages.
     site.insert("print.html".to_owned(), String::new());
     Ok(broken_links(&site))
 }
@@ -61,14 +61,14 @@ mod tests {
     }
 
     #[test]
-    fn existing_pages_and_headings_pass() {
+    fn links_to_existing_pages_and_headings_are_accepted() {
         for link in ["#own", "../other.html", "../other.html#part", "https://example.org/"] {
             assert_eq!(check(link), Vec::<String>::new());
         }
     }
 
     #[test]
-    fn missing_pages_and_headings_are_reported() {
+    fn links_to_missing_pages_or_headings_are_reported() {
         for link in ["#part", "other.html", "../other.html#own", "../../other.html"] {
             assert_eq!(check(link), [format!("a/page.html: {link}")]);
         }

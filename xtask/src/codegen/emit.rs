@@ -111,7 +111,8 @@ fn emit_consts(out: &mut String, message: &Message, all: &[Message]) {
     }
 }
 
-/// Returns a lifetime parameter such as `<'a>` if the struct borrows, and otherwise an empty string.
+/// Returns the lifetime parameter for a generated struct, such as `<'a>`, if the struct borrows from the decoded
+/// buffer. Otherwise returns an empty string.
 fn lifetime(message: &Message, name: &str, lifetime: &str) -> String {
     if message.struct_borrows(name) { format!("<{lifetime}>") } else { String::new() }
 }
@@ -218,8 +219,8 @@ fn emit_default_impl(out: &mut String, s: &Struct, message: &Message) {
     let _ = writeln!(out, "}}\n}}\n}}\n");
 }
 
-/// Returns a condition that tests whether `version` is in `versions`, given that it is in `known`. Returns `None` if that
-/// is always true.
+/// Returns the Rust source for a condition that tests whether `version` is in `versions`. The generated code only runs
+/// for the versions in `known`, so this returns `None` if the condition would be true for all of them.
 pub(super) fn version_condition(versions: Versions, known: Versions) -> Option<String> {
     let versions = versions.intersect(known);
     if versions.covers(known) {
@@ -254,15 +255,16 @@ fn emit_flexible_binding(message: &Message, body: &str) -> String {
     }
 }
 
-/// Returns whether generated code reads its `version` argument, as opposed to a field whose name ends in `version`.
+/// Returns whether the generated code in `body` reads its `version` argument. A field whose name merely ends in
+/// `version` does not count.
 fn uses_version(body: &str) -> bool {
     [", version)", " version >=", " version <=", " version ==", "&version)", ", version }"]
         .iter()
         .any(|token| body.contains(token))
 }
 
-/// Generates a struct's `Decode` implementation. Generated functions are `#[inline]`, so that only the crates that call
-/// them compile them; no crate needs all messages.
+/// Generates a struct's `Decode` implementation. The generated functions are `#[inline]`, so that each is only compiled
+/// in the crates that call it. This saves build time, because no crate uses all messages.
 fn decode(out: &mut String, message: &Message, s: &Struct) {
     let mut body = String::new();
     let known = s.versions.intersect(message.versions);
@@ -334,8 +336,9 @@ fn decode_tags(message: &Message, s: &Struct, known: Versions) -> String {
     )
 }
 
-/// The section in which a value is encoded. This only matters for a nullable struct. As a regular field it starts with
-/// an int8 (-1 for null, 1 for present); as a tagged field it starts with a varint (0 for null, 1 for present).
+/// Whether a value is encoded as a regular field or as a tagged field. This only matters for a nullable struct: as a
+/// regular field it starts with an int8 (-1 for null, 1 for present), and as a tagged field it starts with a varint (0
+/// for null, 1 for present).
 #[derive(Clone, Copy)]
 enum FieldSection {
     Regular,
@@ -455,8 +458,8 @@ fn encode(out: &mut String, message: &Message, s: &Struct) {
     );
 }
 
-/// Returns the code for versions that lack the field: nothing if it is ignorable, and otherwise an error unless it has
-/// its default value.
+/// Returns the encoding code for message versions that do not have the field. An ignorable field is silently omitted.
+/// For any other field, the code returns an error unless the field has its default value.
 fn emit_unsupported_check(message: &Message, s: &Struct, field: &Field, known: Versions, path: &str) -> String {
     if field.ignorable || version_condition(field.versions, known).is_none() {
         return String::new();
@@ -511,8 +514,8 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
     let served = known.intersect(message.flexible);
     let mut passed = 0;
     for (tag, field, versions) in &fields {
-        // Tags must be in ascending order (KIP-482). A version may know this tag but not a lower one, whose bytes were
-        // kept as an unknown tag.
+        // Tagged fields must be written in ascending tag order (KIP-482). If some version defines this tag but not a
+        // lower one, the lower tag may have been kept as an unknown tag, and must then be written first.
         let is_known = |lower: u32| {
             fields.iter().any(|(field_name, _, also)| {
                 *field_name == lower && also.intersect(served).covers(versions.intersect(served))

@@ -1,6 +1,6 @@
-//! Generates the error response for a whole request: a single top-level error if the response has a field for it, and
-//! otherwise one for each resource that the request names. Response and request elements are matched by their
-//! identifying fields; see [`NAMES`].
+//! Generates the code that builds an error response for a whole request. If the response has a top-level error field,
+//! the error goes there. Otherwise it is repeated for each resource, such as a topic or partition, that the request
+//! names. Request and response elements are matched by their identifying fields; see [`NAMES`].
 
 use super::emit::version_condition;
 use super::errors::{has_error_code, inner, is_code};
@@ -8,7 +8,8 @@ use super::model::{Field, Message, Struct, Type, Versions};
 use super::names;
 use std::fmt::Write;
 
-/// Identifying fields. The names in each row are equivalent across requests and responses.
+/// The names of the fields that identify a resource, such as a topic or partition. Each row lists the names that
+/// different requests and responses use for the same identifier.
 const NAMES: &[&[&str]] = &[
     &["Partition", "Partitions", "PartitionIndex", "PartitionIndexes", "PartitionId", "Index"],
     &["Name", "Topic", "TopicName", "TopicNames", "User"],
@@ -23,7 +24,7 @@ const NAMES: &[&[&str]] = &[
     &["Key", "CoordinatorKeys"],
 ];
 
-/// Offsets and IDs that Kafka sets to -1 in an error response, although that is not their default.
+/// The offset and ID fields that Kafka sets to -1 in an error response, although their schema default is not -1.
 const MINUS_ONE_FIELDS: &[&str] = &[
     "BaseOffset",
     "CommittedOffset",
@@ -121,8 +122,8 @@ struct ErrorResponseEmitter<'m> {
 }
 
 impl ErrorResponseEmitter<'_> {
-    /// Returns the response struct's arrays that carry errors, filled with one element for each resource that the
-    /// request struct names.
+    /// Returns the name and generated value of each array field in the response struct `s` that carries errors. Each
+    /// array gets one element for each resource that the request struct names.
     fn error_arrays(&self, s: &Struct, requested: &Struct, path: &str) -> Vec<(String, String)> {
         let arrays = s.fields.iter().filter_map(|field| {
             let element = inner(&field.kind).filter(|_| matches!(field.kind, Type::Array(_)))?;
@@ -136,12 +137,14 @@ impl ErrorResponseEmitter<'_> {
         arrays.collect()
     }
 
-    /// Returns an array with one `element` for each resource that `requested` names, or `None` if it names none.
+    /// Returns the code for an array with one `element` for each resource that the request struct `requested` names, or
+    /// `None` if that struct names no such resources.
     fn array(&self, element: &Struct, requested: &Struct, path: &str) -> Option<String> {
         let arrays = || requested.fields.iter().filter(|field| field.name != FORGOTTEN_TOPICS_FIELD);
         let mut sources: Vec<_> = arrays().filter_map(|source| self.items(element, source, path)).collect();
         if sources.is_empty() {
-            // Look one level deeper, as for the topics of each log directory.
+            // No top-level array of the request names these resources, so search the nested arrays. For example, a
+            // request may list topics inside each log directory.
             sources = arrays().filter_map(|source| self.nested_items(element, source, path)).collect();
         }
         let (first, more) = sources.split_first()?;
@@ -211,7 +214,8 @@ impl ErrorResponseEmitter<'_> {
         arrays.collect()
     }
 
-    /// Returns a struct literal with these fields, the error if the struct has one, and defaults for the rest.
+    /// Returns the code for a literal of struct `s`. It sets the given `fields` and, if the struct has error fields,
+    /// the error. All other fields get their defaults.
     fn struct_literal(&self, s: &Struct, mut fields: Vec<(String, String)>) -> String {
         fields.extend(error(s, self.response.versions));
         let all = s.fields.len() + usize::from(!self.response.flexible.is_empty());

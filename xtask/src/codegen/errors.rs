@@ -1,4 +1,4 @@
-//! Generates the error code inspection that all responses support.
+//! Generates the code that lets callers inspect the error codes in any response, including those in nested structs.
 
 use super::model::{Field, Message, MessageKind, Struct, Type};
 use super::names;

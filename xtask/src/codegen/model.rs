@@ -86,7 +86,8 @@ pub(super) enum MessageKind {
 pub(super) struct Message {
     pub(super) kind: MessageKind,
     pub(super) name: String,
-    /// API key, record id or coordinator record type.
+    /// The message's numeric ID: the API key of a request or response, the ID of a metadata record, or the type of a
+    /// coordinator record.
     pub(super) key: Option<i16>,
     pub(super) versions: Versions,
     pub(super) flexible: Versions,
@@ -104,7 +105,7 @@ impl Message {
         self.structs.iter().find(|s| s.name == name).unwrap_or_else(|| panic!("{}: no structure {name}", self.name))
     }
 
-    /// Returns whether a value of this type borrows from the frame.
+    /// Returns whether a decoded value of this type borrows from the input buffer.
     pub(super) fn borrows(&self, kind: &Type) -> bool {
         match kind {
             Type::String | Type::Bytes | Type::Records => true,

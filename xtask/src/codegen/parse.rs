@@ -5,7 +5,8 @@ use super::model::{Field, Message, MessageKind, Struct, Type, Versions};
 /// Parses all messages in a file. The error names the invalid line.
 pub(super) fn parse(text: &str) -> Result<Vec<Message>, String> {
     let mut messages: Vec<Message> = Vec::new();
-    // The stack of open structs: each one's index in the message and the indentation of its fields.
+    // The stack of structs whose fields are still being parsed. Each entry holds the struct's index in the message and
+    // the indentation of its fields.
     let mut open: Vec<(usize, usize)> = Vec::new();
     for (number, line) in text.lines().enumerate() {
         let parse_error = |reason: String| format!("line {}: {reason}: `{line}`", number + 1);
@@ -103,7 +104,8 @@ fn versions(text: &str) -> Result<Versions, String> {
 
 fn parse_shared_struct(message: &mut Message, words: &[&str]) -> Result<Option<usize>, String> {
     let [_, name, range] = words else { return Err("a structure needs a name and versions".into()) };
-    // A structure may be used by a field above its definition.
+    // Reuse the existing entry if there is one, because a field may refer to a shared struct before that struct is
+    // defined.
     let index = message.structs.iter().position(|known| known.name == **name).unwrap_or_else(|| {
         message.structs.push(Struct { name: (*name).to_owned(), versions: Versions::EMPTY, fields: vec![] });
         message.structs.len() - 1
@@ -146,7 +148,8 @@ fn field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<u
     Ok(opened)
 }
 
-/// Opens the struct that a field defines inline, unless it is a shared one.
+/// Starts parsing the struct that `field` defines inline, and returns the struct's index. Returns `None` if the field's
+/// type is not a struct or is a shared struct.
 fn open_inline_struct(message: &mut Message, field: &Field) -> Option<usize> {
     let mut kind = &field.kind;
     while let Type::Array(element) = kind {

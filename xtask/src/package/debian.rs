@@ -18,7 +18,8 @@ const FILES: [(&str, &str, u32); 4] = [
     ("CHANGELOG.md", "usr/share/doc/thalweg/CHANGELOG.md", FILE),
 ];
 const MAINTAINER_SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
-/// The source and destination of the guide, for machines without internet access.
+/// The guide's source directory and its install location. The package includes the guide for machines without internet
+/// access.
 const GUIDE_PATHS: (&str, &str) = ("docs/book", "usr/share/doc/thalweg/guide");
 
 pub(super) fn build_deb(root: &Path, out: &Path, release: &Release, built: &BuiltExecutables) -> Result<(), String> {

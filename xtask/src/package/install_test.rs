@@ -8,7 +8,7 @@ use crate::process;
 use conformance::guide::{Block, code_blocks};
 use std::path::{Path, PathBuf};
 
-/// The Debian release. The next constant lists the packages added to the minimal system.
+/// The Debian release that the container runs. [`BASE`] lists the packages that are added to its minimal system.
 const DEBIAN_SUITE: &str = "bookworm";
 const BASE: &str = "--include=systemd,systemd-sysv,dbus,curl";
 /// The container's directory, relative to the workspace root.
@@ -16,16 +16,17 @@ const CONTAINER_DIR: &str = "target/fresh-debian";
 
 /// The guide pages that are run before the reboot.
 const PAGES: [&str; 5] = ["start.md", "quickstart.md", "service.md", "configure.md", "backup.md"];
-/// The kinds of code blocks that apply to this machine.
+/// The code block types in the guide that are run in the Debian container.
 const BLOCK_KINDS: [&str; 2] = ["sh", "sh debian"];
 
 /// The exit status of a container that requests a reboot.
 const REBOOT_EXIT_CODE: i32 = 133;
 
-/// The guide page that produces the first record. Its duration is measured.
+/// The guide page in which a new user produces their first record. The test measures how long its commands take.
 const FIRST_PAGE: &str = "quickstart.md";
 
-/// The systemd unit that runs the script on each boot. The script runs the next part, then reboots or powers off.
+/// The systemd unit that runs the test script on each boot of the container. Each time, the script runs its next part
+/// and then reboots or powers off the container.
 const SYSTEMD_UNIT: &str = "[Unit]\nAfter=multi-user.target thalweg.service\n[Service]\nType=oneshot\nStandardOutput=append:/root/output\n\
                     StandardError=append:/root/output\nExecStart=/bin/bash /root/try.sh\n[Install]\nWantedBy=default.target\n";
 

@@ -6,7 +6,8 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The upper-case prefixes of license files, in a crate or in a C library that it bundles.
+/// The upper-case file name prefixes that identify license files, both in a crate and in any C library that the crate
+/// bundles.
 const LICENSE_PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 /// Notices for the code that is linked in without being a Cargo dependency.
 const RUNTIME_NOTICES: &str = "packaging/runtime-notices.txt";

@@ -11,8 +11,8 @@ const PLACEHOLDERS: &[&str] = &["todo!(", "unimplemented!(", "#[ignore]", "#[ign
 /// itself.
 const SLEEP_CALLS: &[&str] = &["thread::sleep(", "time::sleep(", " sleep(", "sleep_ms("];
 
-/// Paths and hosts that are specific to one machine or registry mirror. They are split so that this list does not match
-/// itself.
+/// Paths and hosts that are specific to one machine or registry mirror. Each string is written in pieces, so that the
+/// check does not flag this file.
 const MACHINE_SPECIFIC_PATTERNS: &[&str] = &[
     concat!("/wo", "rk/"),
     concat!("/far", "m/"),
@@ -85,14 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_are_caught_in_code_but_not_in_text() {
+    fn todo_and_ignore_are_reported_in_code_but_not_in_comments_or_strings() {
         assert_eq!(count("crates/a/src/b.rs", "//! B.\nfn f() { todo!() }\n"), 1);
         assert_eq!(count("crates/a/src/b.rs", "//! B.\n#[ignore]\nfn f() {}\n"), 1);
         assert_eq!(count("crates/a/src/b.rs", "//! B.\n// no todo!() here\nconst A: &str = \"todo!()\";\n"), 0);
     }
 
     #[test]
-    fn a_sleep_is_caught_in_tests_only() {
+    fn sleep_call_is_reported_only_in_test_code() {
         let sleep = "//! B.\nfn f() { std::thread::sleep(d) }\n";
         assert_eq!(count("crates/a/src/b.rs", sleep), 0);
         assert_eq!(count("crates/a/src/b/tests.rs", sleep), 1);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_header_is_caught() {
+    fn non_test_file_without_module_doc_comment_is_reported() {
         assert_eq!(count("crates/a/src/b.rs", "fn f() {}\n"), 1);
         assert_eq!(count("crates/a/src/b/tests.rs", "fn f() {}\n"), 0);
     }

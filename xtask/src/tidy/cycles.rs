@@ -1,7 +1,7 @@
-//! Import cycles: the top-level modules of a crate must not import each other cyclically.
-//!
-//! An import is a path that starts at the crate root, with `crate::` or with enough `super::`. A name that the root
-//! re-exports counts for the module that defines it. Items that the root defines itself, and test code, do not count.
+//! Checks that the top-level modules of a crate do not import each other in a cycle.
+//! An import is any path that starts at the crate root, either with `crate::` or with enough `super::` segments. A name
+//! that the root re-exports counts as an import of the module that defines it. Items defined in the root itself are
+//! ignored, and so is test code.
 
 use super::{Finding, SourceFile, rust};
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,7 +89,8 @@ fn first_segments(text: &str) -> Vec<&str> {
     names
 }
 
-/// Returns the shortest path from `start` back to itself, without its first element.
+/// Returns the shortest import cycle that leads from the module `start` back to `start`. The returned list omits the
+/// initial `start`.
 fn shortest_cycle_from<'a>(graph: &'a Graph<'_>, start: &'a str) -> Option<Vec<&'a str>> {
     let (mut paths, mut seen) = (std::collections::VecDeque::from([Vec::new()]), BTreeSet::new());
     while let Some(path) = paths.pop_front() {
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_a_cycle_through_every_kind_of_path() {
+    fn import_cycle_is_found_through_crate_super_and_reexported_paths() {
         let found = find_cycles(&[
             ("lib.rs", "pub use c::{Other, Thing};"),
             ("a/x.rs", "use crate::{z::{a, c}, b::B};"),
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn ignores_tests_comments_siblings_and_root_items() {
+    fn cycle_check_ignores_tests_comments_sibling_imports_and_root_items() {
         let b = "// crate::a\nuse crate::Root;\n#[cfg(test)]\nmod tests {\n    use crate::a;\n}\n";
         let files =
             [("lib.rs", "struct Root(a::A);"), ("a.rs", "use crate::b;"), ("b.rs", b), ("b/c.rs", "use super::a;")];

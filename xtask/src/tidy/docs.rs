@@ -1,8 +1,8 @@
-//! Docs: every path that a page mentions must exist.
-//!
-//! This checks links, and code spans that start with a top-level directory or file. It ignores fenced blocks, which
-//! show commands and layouts on a user's machine, placeholders (`<name>`, `*`, `{a,b}`, `$X`), and anything under
-//! `target/`.
+//! Checks that every repository path that a documentation page mentions exists.
+//! The check covers links, and code spans that start with a top-level directory or file. It ignores:
+//! - Fenced code blocks, which show commands and layouts on a user's machine.
+//! - Paths with placeholders (`<name>`, `*`, `{a,b}`, `$X`).
+//! - Anything under `target/`.
 
 use super::{Finding, SourceFile};
 use std::collections::BTreeSet;
@@ -59,7 +59,8 @@ fn repository_path(word: &str, tops: &BTreeSet<&str>) -> Option<String> {
     };
     let plain = path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
     let top = path.split('/').next().unwrap_or_default();
-    // A bare word names a file only with an extension: `xtask` is also a command.
+    // Treat a word without a slash as a path only if it has a file extension. For example, `xtask` could mean the
+    // command and not the directory.
     let is_path = path.contains('/') || (path.contains('.') && !path.starts_with('.'));
     (plain && is_path && tops.contains(top)).then(|| path.to_owned())
 }

@@ -1,18 +1,17 @@
-//! Layers: a crate may only import crates in strictly lower layers, and pure crates may import neither a runtime nor
-//! system calls.
-//!
-//! Dependencies come from `cargo metadata`, so renamed, optional, build and target-specific ones all count.
-//! Dev-dependencies may be in the same layer but not a higher one, and a pure crate's tests may use impure crates.
+//! Checks the crate layering rules. A crate may only depend on crates in strictly lower layers. A crate of kind `pure`,
+//! which must be deterministic, may not depend on an async runtime or on crates that make system calls.
+//! Dependencies come from `cargo metadata`, so renamed, optional, build and target-specific dependencies all count.
+//! Dev-dependencies may be in the same layer but not in a higher one, and a pure crate's tests may use impure crates.
 
 use super::Finding;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The `kind` of a crate outside the layers.
+/// The `kind` value in `[package.metadata.thalweg]` for a development-only crate, which belongs to no layer.
 const DEV_KIND: &str = "dev";
 
-/// Crates for runtimes, sockets, system calls, ambient randomness and logging setup, which would prevent deterministic
-/// replay.
+/// Crates that a `pure` crate must not depend on, because they would prevent deterministic replay. They provide async
+/// runtimes, sockets, system calls, unseeded randomness or logging setup.
 const IMPURE_CRATES: &[&str] = &[
     "async-std",
     "getrandom",
@@ -138,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn strictly_lower_imports_pass() {
+    fn dependency_on_strictly_lower_layer_is_accepted() {
         let packages =
             vec![package("base", 0, "pure", &[]), package("record", 1, "pure", &[("base", None), ("thiserror", None)])];
         assert_eq!(findings(packages), Vec::<String>::new());
@@ -173,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn pure_crate_importing_edge_crate_is_caught() {
+    fn pure_crate_depending_on_impure_workspace_crate_is_reported() {
         let found =
             findings(vec![package("telemetry", 1, "edge", &[]), package("raft", 2, "pure", &[("telemetry", None)])]);
         assert_eq!(found, ["a pure crate must not import `telemetry`, which is `edge`"]);

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn seventy_lines_pass_and_seventy_one_do_not() {
+    fn function_longer_than_70_lines_is_reported() {
         assert_eq!(findings_for("crates/a/src/b.rs", function(70)), []);
         assert_eq!(
             findings_for("crates/a/src/b.rs", function(71)),
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_tables_and_generated_files_may_be_long() {
+    fn file_length_limit_does_not_apply_to_tests_tables_or_generated_files() {
         let long = "const A: u8 = 0;\n".repeat(1_001);
         assert_eq!(findings_for("crates/a/src/b/tests.rs", long.clone()), []);
         assert_eq!(

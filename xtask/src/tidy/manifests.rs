@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_that_would_never_run_is_caught() {
+    fn unit_test_in_crate_with_lib_tests_disabled_is_reported() {
         let file = |path: &str, text: &str| SourceFile { path: path.to_owned(), text: text.to_owned() };
         let files = |lib: &str| {
             let manifest = file("crates/a/Cargo.toml", &format!("[lib]\n{lib}\n[dependencies]\n"));
@@ -101,20 +101,20 @@ mod tests {
     }
 
     #[test]
-    fn reason_may_be_trailing_or_on_previous_line() {
+    fn dependency_comment_may_be_on_same_or_previous_line() {
         let text = "[dependencies]\nbase.workspace = true # ids\n# frames\nlz4_flex.workspace = true\n[lints]\nworkspace = true\n";
         assert_eq!(count("crates/a/Cargo.toml", text), 0);
     }
 
     #[test]
-    fn a_dependency_without_a_reason_is_caught() {
+    fn dependency_without_explanatory_comment_is_reported() {
         assert_eq!(count("crates/a/Cargo.toml", "[dependencies]\nbase.workspace = true\n"), 1);
         assert_eq!(count("crates/a/Cargo.toml", "[dev-dependencies]\n\nproptest = { workspace = true }\n"), 1);
         assert_eq!(count("crates/a/Cargo.toml", "[target.'cfg(unix)'.dependencies]\nlibc.workspace = true\n"), 1);
     }
 
     #[test]
-    fn a_version_outside_the_root_is_caught() {
+    fn dependency_version_outside_workspace_root_is_reported() {
         assert_eq!(count("crates/a/Cargo.toml", "[dependencies]\nsnap = \"1.1\" # snappy\n"), 1);
         assert_eq!(count("crates/a/Cargo.toml", "[dependencies]\nsnap = { version = \"1.1\" } # snappy\n"), 1);
     }

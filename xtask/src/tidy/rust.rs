@@ -106,7 +106,8 @@ pub(super) struct Function {
     pub(super) line_count: usize,
 }
 
-/// Returns the functions in blanked source, including nested ones.
+/// Returns all functions in `blanked`, including nested ones. `blanked` is source text whose comments and literals were
+/// replaced by [`mask_comments_and_literals`].
 pub(super) fn find_functions(blanked: &str) -> Vec<Function> {
     let bytes = blanked.as_bytes();
     let mut found = Vec::new();
@@ -147,7 +148,8 @@ fn body_end(bytes: &[u8], start: usize) -> Option<usize> {
     None
 }
 
-/// Returns the 1-based, inclusive line ranges of the `#[cfg(test)]` modules and functions in blanked source.
+/// Returns the 1-based, inclusive line ranges of the `#[cfg(test)]` modules and functions in `blanked`, which is the
+/// output of [`mask_comments_and_literals`].
 pub(super) fn test_regions(blanked: &str) -> Vec<(usize, usize)> {
     let bytes = blanked.as_bytes();
     let starts = blanked.match_indices("#[cfg(test)]");
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn inline_test_modules_are_found_and_declared_ones_are_not() {
+    fn test_regions_include_inline_test_modules_but_not_mod_declarations() {
         assert_eq!(test_regions("fn a() {}\n#[cfg(test)]\nmod tests {\n  fn b() {}\n}\n"), [(2, 5)]);
         assert_eq!(test_regions("#[cfg(test)]\nmod tests;\nfn a() {}\n"), []);
     }

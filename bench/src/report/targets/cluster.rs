@@ -1,4 +1,5 @@
-//! The targets for three-node clusters. Unavailability is judged by the median or worst round, never by the best.
+//! Performance targets for three-node clusters. Targets for unavailability are compared with the median or worst round,
+//! never with the best round.
 
 use super::Bound::{AtLeast, AtMost};
 use super::{Target, ratio, target, thalweg_series};
@@ -108,7 +109,8 @@ pub(super) const TARGETS: &[Target] = &[
     }),
 ];
 
-/// Returns the longer of the gaps on partitions that the failed node led and on those that it followed.
+/// Returns the longest time without an acknowledgement after a node failure, whether the failed node was the
+/// partition's leader or a follower. `pick` selects one value from the rounds, such as the median.
 fn max_ack_gap(run: &Report, case: &str, pick: fn(&MetricSeries) -> f64) -> Option<f64> {
     Some(pick(thalweg_series(run, case, ACK_GAP_AS_LEADER)?).max(pick(thalweg_series(run, case, ACK_GAP_AS_FOLLOWER)?)))
 }

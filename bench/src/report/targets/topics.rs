@@ -52,13 +52,14 @@ pub(super) const TARGETS: &[Target] = &[
     ),
 ];
 
-/// Returns the maximum latency of any bystander, in microseconds.
+/// Returns the highest latency that any background client measured, in microseconds.
 fn max_latency_us(run: &Report, case: &str) -> Option<f64> {
     let metrics = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
     metrics.into_iter().try_fold(0.0, |slowest, metric| Some(thalweg_series(run, case, metric)?.worst().max(slowest)))
 }
 
-/// Returns the larger of Thalweg's and Kafka's medians divided by the smaller. A count of 0 is treated as 1.
+/// Returns the factor by which Thalweg's and Kafka's median values of `metric` differ: the larger median divided by the
+/// smaller. A median below 1 is treated as 1.
 fn factor(run: &Report, metric: BenchMetric) -> Option<f64> {
     let kafkas = run.row(DELETION_FETCHES_CASE)?.results_for(KAFKA)?.metric(metric.name)?.median().max(1.0);
     let ratio = thalweg_series(run, DELETION_FETCHES_CASE, metric)?.median().max(1.0) / kafkas;

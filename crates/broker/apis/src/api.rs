@@ -8,8 +8,8 @@ use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 
-/// The maximum number of topics or partitions in one request. No real client has that many, and the response takes a
-/// few hundred bytes for each (S08).
+/// The maximum number of topics or partitions in one request. The limit bounds memory use, because each item adds a few
+/// hundred bytes to the response. No real client lists this many (S08).
 pub(crate) const MAX_REQUEST_ITEMS: usize = 200_000;
 
 /// Checks that a request lists at most [`MAX_REQUEST_ITEMS`] topics or partitions.
@@ -37,8 +37,9 @@ where
     }))
 }
 
-/// Works like [`reply_via_controller`] for a request that was already partly rejected; `finish` adds those errors to
-/// the response. If `is_left` is false, nothing is sent to the controller.
+/// Like [`reply_via_controller`], but for a request from which this node has already removed the items that it
+/// rejected. `finish` adds the errors for those items to the response. If `is_left` is false, no items remain and
+/// nothing is sent to the controller.
 fn forward_remaining<R>(
     context: &Arc<NodeContext>,
     caller: &Caller,
@@ -87,8 +88,9 @@ mod tests {
     use super::MAX_REQUEST_ITEMS;
     use super::check_item_count;
 
+    /// Covers attack S08 of `docs/internals/attacks.md`.
     #[test]
-    fn s08_topics_and_partitions_per_request_are_bounded() {
+    fn request_listing_too_many_topics_or_partitions_is_rejected() {
         assert_eq!(check_item_count(MAX_REQUEST_ITEMS), Ok(()));
         assert!(check_item_count(MAX_REQUEST_ITEMS + 1).is_err());
     }

@@ -23,7 +23,8 @@ use std::time::Duration;
 use tokens::OauthTokenValidator;
 use types::ConfigError;
 
-/// The node's authentication settings for clients, and its own credentials for other nodes.
+/// The settings with which this node authenticates clients, and the credentials with which it authenticates to other
+/// nodes.
 #[derive(Debug)]
 pub struct Authentication {
     /// The settings per listener name. They are updated by dynamic config changes.
@@ -32,8 +33,8 @@ pub struct Authentication {
     tls: BTreeMap<String, Arc<TlsServer>>,
     config: Arc<NodeConfig>,
     dynamic_config: Mutex<DynamicSecurityConfig>,
-    /// Set if the node started with dynamic settings that it cannot apply. Secured listeners then reject everyone,
-    /// because the static config may admit clients that the dynamic settings exclude.
+    /// Set if the node could not apply its dynamic security settings at startup. Secured listeners then reject all
+    /// connections, because falling back to the static config could admit clients that the dynamic settings exclude.
     rejects_all: AtomicBool,
     /// The TLS and SASL settings for connections to other brokers.
     pub inter_broker_security: Option<Arc<ClientSecurity>>,
@@ -45,7 +46,7 @@ pub struct Authentication {
     pub(crate) max_unauthenticated_bytes: usize,
     /// `delegation.token.secret.key`, if set.
     pub token_key: Option<TokenKey>,
-    /// The secret used to derive salts for nonexistent users.
+    /// The secret from which fake SCRAM salts are derived for users that do not exist.
     secret: String,
 }
 
@@ -114,7 +115,7 @@ impl Authentication {
     }
 
     /// Applies this broker's dynamic TLS and SASL configs. If they cannot be applied, logs the reason and keeps the
-    /// current settings. They are retried later, since the cause may be a missing file.
+    /// current settings. Applying them is retried later, because the cause may be a file that does not exist yet.
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         let configs = dynamic_configs(&self.config, image);
         let mut following = self.dynamic_config.lock();
@@ -155,8 +156,8 @@ impl Authentication {
         })
     }
 
-    /// Installs new settings. The listeners' TLS servers and the node's own credentials are shared, so they are updated
-    /// in place.
+    /// Activates newly loaded security settings. The listeners' TLS servers and the node's own credentials are updated
+    /// in place, because other components hold references to them.
     fn install(&self, loaded: LoadedSecurityConfig) {
         for (name, tls) in &self.tls {
             loaded.listeners.get(name).and_then(|login| login.tls.as_ref()).iter().for_each(|new| tls.update_from(new));
@@ -183,7 +184,8 @@ impl Authentication {
         self.tls.get(listener).cloned()
     }
 
-    /// Returns whether any connection uses TLS or SASL, so that there is something to [`Authentication::refresh`].
+    /// Returns whether TLS or SASL is configured for any connection. If not, there is no need to call
+    /// [`Authentication::refresh`].
     pub fn has_credentials(&self) -> bool {
         let is_secured = |listener: &Listener| listener.protocol != SecurityProtocol::Plaintext;
         self.config.listeners.iter().any(is_secured) || self.controller_security.is_some()
@@ -203,7 +205,8 @@ impl Authentication {
             .for_each(|security| security.reload_if_changed());
         let mut following = self.dynamic_config.lock();
         if !following.is_applied && !following.configs.is_empty() {
-            // The error was logged when the settings changed, and success is logged by `apply_dynamic_config`.
+            // Ignore the result of this retry. The failure was already logged when the settings changed, and
+            // `apply_dynamic_config` logs a success itself.
             let _ignored = self.apply_dynamic_config(&mut following);
         }
     }
@@ -229,7 +232,7 @@ impl Authentication {
         })
     }
 
-    /// Returns a snapshot of the users of a mechanism.
+    /// Returns a snapshot of the users who can authenticate with a SASL mechanism.
     fn known_users<'b>(
         &'b self,
         context: &'b NodeContext,
@@ -247,7 +250,7 @@ impl Authentication {
     }
 }
 
-/// All connection security settings from a configuration, with the files that it refers to loaded.
+/// All TLS and SASL settings of a configuration, including the contents of the files that they refer to.
 struct LoadedSecurityConfig {
     listeners: AuthByListener,
     inter_broker_security: Option<Arc<ClientSecurity>>,
@@ -264,7 +267,8 @@ impl LoadedSecurityConfig {
             listeners.insert(name.clone(), Arc::new(login));
         }
         let among_brokers = (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol");
-        // A single node connects to no other node, and may enable a mechanism that it cannot use as a client.
+        // A standalone node never connects to another node, so it needs no outbound credentials. This also lets it
+        // enable a SASL mechanism that it cannot use as a client.
         let is_standalone = config.roles.broker && config.roles.controller && config.controller_listener().is_none();
         let inter_broker_security = if is_standalone { None } else { outbound_security(config, among_brokers)? };
         let controller_security = match config.controller_listener() {
@@ -340,7 +344,8 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Sa
             .into());
         }
         passwords = module.users().map(|(user, password)| (user.to_owned(), Secret::new(password))).collect();
-        // S37: a user with such a name would be treated as everyone.
+        // Reject the reserved user names "", "*" and "ANONYMOUS", because such a user would be indistinguishable from
+        // the wildcard or from unauthenticated clients (S37).
         if let Some(odd) = passwords.keys().find(|user| ["", "*", "ANONYMOUS"].contains(&user.as_str())) {
             return Err(format!("sasl.jaas.config defines user `{odd}`, which is a reserved name").into());
         }
@@ -385,7 +390,7 @@ fn outbound_security(
     })
 }
 
-/// A snapshot of the users of one mechanism.
+/// A snapshot of the users who can authenticate with one SASL mechanism.
 struct KnownUsers<'b> {
     auth_config: Arc<ListenerAuthConfig>,
     mechanism: Mechanism,
@@ -421,7 +426,8 @@ pub fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> O
 impl CredentialStore for KnownUsers<'_> {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
         let known = self.users().passwords.get(user);
-        // Always compare, so that a nonexistent user takes the same time (S26).
+        // Compare the password even if the user does not exist, so that the response time does not reveal which users
+        // exist (S26).
         let dummy_secret = Secret::new(&*self.authentication.secret);
         let is_same = known.unwrap_or(&dummy_secret) == password;
         is_same && known.is_some()

@@ -1,7 +1,7 @@
 //! The Kafka APIs of a node: dispatch, authentication, authorization, quotas, and one module for each API.
-//!
-//! Handlers perform I/O and make no decisions: the pure crates below decide what may be appended, read or changed. Each
-//! handler takes the narrowest subsystem that it needs (see `node-context`). Only a few need the whole [`Broker`].
+//! Handlers only perform I/O. The decisions about what may be appended, read or changed are made by lower-level crates
+//! that do no I/O. Each handler takes only the subsystem that it needs (see `node-context`), and few need the whole
+//! [`Broker`].
 
 pub mod api;
 pub mod authentication;

@@ -1,5 +1,5 @@
-//! The context of a request apart from its body: its caller and connection, response encoding, change logging, and
-//! timers and throttling while it waits.
+//! Everything that a request handler needs besides the request body: the caller's identity, the connection state,
+//! response encoding, change logging, timers and throttling.
 
 pub mod audit;
 pub mod authorization;

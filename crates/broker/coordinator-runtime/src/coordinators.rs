@@ -1,10 +1,9 @@
-//! The coordinator runtime: hosts one [`Shard`](coordinator_core::Shard) for each partition of an internal topic that
-//! this node leads.
-//!
-//! A request locks its shard, runs the state machine, appends the staged records and returns. Its reply is delivered
+//! The coordinator runtime: hosts one [`Shard`](coordinator_core::Shard) for each internal topic partition that this
+//! node leads.
+//! A request locks its shard, runs the state machine, appends the resulting records and returns. The reply is delivered
 //! through a channel once the partition's high watermark has passed those records. Only the coordinator thread, which
-//! loads shards and fires timers, waits for disk I/O. Lock order: shard, then partition. A partition calls its observer
-//! with no lock held.
+//! loads shards and fires timers, waits for disk I/O.
+//! Always lock the shard before the partition. A partition holds no lock while it notifies its observer.
 
 mod action_queue;
 mod groups;
@@ -132,9 +131,9 @@ impl<M: HostedStateMachine> Coordinator<M> {
         )
     }
 
-    /// Submits a request like [`Coordinator::submit`], provided that `check` passes on the shard's partition. At that
-    /// point the partition contains all of the shard's decisions about transactions. `signal` is notified when the reply
-    /// is ready.
+    /// Like [`Coordinator::submit`], but first runs `check` on the shard's partition and submits the request only if
+    /// the check passes. When `check` runs, everything that the shard has decided about transactions is already in the
+    /// partition's log. `signal` is notified when the reply is ready.
     ///
     /// # Errors
     /// Returns the errors of `submit` and those of `check`.
@@ -176,7 +175,8 @@ impl<M: HostedStateMachine> Coordinator<M> {
         match image.topics().by_name(M::TOPIC) {
             Some(topic) if changes.topics.contains(&topic.id()) => {
                 for (index, registration) in topic.partitions_from(0) {
-                    // The partition knows whether this incarnation of the node is its leader.
+                    // Ask the partition instead of the metadata image, because the image may name this node as leader
+                    // based on its registration before a restart.
                     let partition = self.partitions.get(topic.id(), index).filter(|partition| partition.is_leader());
                     match partition {
                         Some(partition) => self.open(index, registration.leader_epoch, partition, image),
@@ -246,7 +246,8 @@ impl<M: HostedStateMachine> Coordinator<M> {
         hosts.into_iter().for_each(|(index, host)| host.with_state_machine(|machine| see(index, machine)));
     }
 
-    /// Calls `see` with one state machine, if it is on this node and loaded.
+    /// Calls `see` with the state machine of shard `index`. Does nothing if that shard is not on this node or is still
+    /// loading.
     pub(crate) fn with_shard(&self, index: i32, see: impl FnOnce(&M)) {
         let host = self.shards.read().get(&index).cloned();
         if let Some(host) = host {
@@ -275,8 +276,8 @@ impl<M: HostedStateMachine> Coordinator<M> {
     }
 }
 
-/// Returns whether state machines must be notified of these changes. Configs are included because groups read their own
-/// configs from the image.
+/// Returns whether the coordinator state machines must be notified of these metadata changes. Config changes count,
+/// because groups read their configs from the metadata image.
 fn affects_shards(changes: &MetadataChanges) -> bool {
     !changes.topics.is_empty() || !changes.configs.is_empty() || changes.features
 }
@@ -298,7 +299,7 @@ fn partition_for(image: &MetadataImage, topic: &str, key: &str) -> Result<i32, A
     let found = image.topics().by_name(topic);
     let count = found.and_then(|topic| i32::try_from(topic.partition_count()).ok());
     let count = count.ok_or_else(|| ApiError::new(ErrorCode::NotCoordinator, format!("{topic} does not exist yet")))?;
-    // Absolute value, with `i32::MIN`, which has none, mapped to 0.
+    // Take the absolute value of the hash. `i32::MIN` has no absolute value and maps to 0.
     let hash = java_hash(key).checked_abs().unwrap_or(0);
     Ok(hash % count)
 }
@@ -313,7 +314,7 @@ mod tests {
     use super::java_hash;
 
     #[test]
-    fn ids_hash_as_in_java() {
+    fn java_hash_matches_java_string_hash_code() {
         // Values of java.lang.String.hashCode.
         assert_eq!(java_hash("group"), 98_629_247);
         assert_eq!(java_hash(""), 0);

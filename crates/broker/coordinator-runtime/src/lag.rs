@@ -1,8 +1,7 @@
-//! Consumer lag of the groups that this node coordinates: computed on request, and sampled every minute for a one-month
-//! history.
-//!
-//! The `lag` crate does the computation. This module supplies its inputs: the groups, from their shards; the
-//! partitions' logs, which their leaders scan on this or another node; and the topic that stores the history.
+//! Consumer lag of the groups that this node coordinates. Lag is computed on request, and is also sampled every minute
+//! to build a one-month history.
+//! The `lag` crate does the computation. This module supplies the inputs. It reads the groups from their coordinator
+//! shards, asks local and remote partition leaders to scan their logs, and manages the topic that stores the history.
 
 mod count;
 mod lag_report;

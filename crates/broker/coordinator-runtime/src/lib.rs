@@ -1,8 +1,7 @@
-//! Runs the group, transaction and share coordinators of a node, and what depends on them: share partitions, and the
-//! lag history of consumer groups.
-//!
-//! The coordinators' logic is in their own pure crates. This crate loads their state from the internal topics, appends
-//! their records, and sends their requests to other nodes.
+//! Runs the group, transaction and share coordinators of a node. Also manages share partitions and the lag history of
+//! consumer groups, which depend on the coordinators.
+//! The coordinators' logic is in separate crates that do no I/O. This crate loads their state from the internal topics,
+//! appends their records, and sends their requests to other nodes.
 
 pub mod coordinators;
 pub mod lag;
@@ -39,7 +38,7 @@ pub struct GroupProtocols {
 
 /// The coordinators of a node.
 pub struct Coordinators {
-    /// The node.
+    /// The node's identity and its view of the cluster.
     pub context: Arc<NodeContext>,
     /// The node's partitions, including those of the internal topics.
     pub replica_manager: Arc<ReplicaManager>,
@@ -51,7 +50,7 @@ pub struct Coordinators {
     pub group_protocols: GroupProtocols,
     /// The lag of groups over time.
     pub lag_histories: GroupLagHistories,
-    /// Transactions.
+    /// The transaction coordinator.
     pub transactions: Arc<TransactionCoordinator>,
     /// The transaction markers that are being written.
     pub pending_markers: PendingTxnMarkers,
@@ -63,7 +62,8 @@ pub struct Coordinators {
     pub share_pruning: StatePruning,
     /// The share partitions that this node leads.
     pub share_partitions: Arc<SharePartitionManager>,
-    /// Authorizes a dead-letter write for the user who configured it, and records the decision in the audit log.
+    /// Checks whether the user who configured a dead-letter topic may perform an action, and records the decision in
+    /// the audit log.
     pub authorize_dead_letters: Box<dyn Fn(&Action<'_>) -> bool + Send + Sync>,
 }
 
@@ -84,9 +84,9 @@ impl Coordinators {
     /// Returns a producer ID that has never been assigned.
     ///
     /// # Errors
-    /// Every failure is reported as COORDINATOR_LOAD_IN_PROGRESS, as in Kafka, because an idempotent producer retries
-    /// on it. Some clients treat NOT_CONTROLLER as fatal, and COORDINATOR_NOT_AVAILABLE makes them look up a
-    /// coordinator for which they have no key.
+    /// As in Kafka, every failure is reported as COORDINATOR_LOAD_IN_PROGRESS, because idempotent producers retry that
+    /// error. Other codes do not work: some clients treat NOT_CONTROLLER as fatal, and COORDINATOR_NOT_AVAILABLE makes
+    /// them look up a coordinator although they have no transactional ID.
     pub async fn next_producer_id(&self) -> Result<ProducerId, ApiError> {
         let request = AllocateProducerIdsRequest {
             broker_id: self.context.node_id.0,

@@ -102,7 +102,8 @@ impl SharePartitionManager {
         share_partition.close(reason);
     }
 
-    /// Ends a member's session and releases its acquired records. `connection` is the connection that closed, if any.
+    /// Ends a member's share session and releases the records that the member had acquired. If `connection` is given,
+    /// that connection has closed, and the session is ended only if it belongs to that connection.
     pub fn leave(&self, coordinators: &Arc<Coordinators>, group: &Arc<str>, member: &str, connection: Option<u64>) {
         let mut sessions = self.sessions.lock();
         let ended = match connection {
@@ -131,8 +132,9 @@ impl SharePartitionManager {
         }
     }
 
-    /// Evicts a share partition whose group has no members on this node, because its start offset may be altered while
-    /// no one is consuming. A partition with pending dead-letter records stays until they are written.
+    /// Evicts a share partition if its group has no members on this node. The cached state could otherwise become
+    /// stale, because an administrator can alter the start offset while the group is not consuming.
+    /// A share partition with pending dead-letter records is kept until they are written.
     fn evict_if_unused(&self, coordinators: &Coordinators, share_partition: &Arc<HostedSharePartition>) {
         let limits = self.settings(&coordinators.context.image(), &share_partition.key.group).limits;
         let is_dying =

@@ -66,7 +66,8 @@ impl NodeContext {
         all.into_iter().filter(|endpoint| leaders.contains(&endpoint.node.0)).collect()
     }
 
-    /// Returns the endpoints of all reachable controllers: the registered ones, voters or not, and the voters.
+    /// Returns the endpoints of all known controllers: every registered controller, whether or not it is a voter, and
+    /// every voter.
     pub fn controller_endpoints(&self) -> Vec<NodeEndpoint> {
         let named = self.config.value("controller.listener.names").unwrap_or_default();
         let Some(listener) = config::list_items(named).next().map(str::to_uppercase) else {
@@ -91,7 +92,8 @@ impl NodeContext {
         all.into_values().collect()
     }
 
-    /// Returns a live broker. Clients send it their controller requests, which it forwards.
+    /// Returns a live broker to report to clients as the controller. Clients send their controller requests to that
+    /// broker, which forwards them to the active controller.
     pub fn any_alive_broker(&self, image: &MetadataImage) -> NodeId {
         if image.is_alive(self.node_id) {
             return self.node_id;

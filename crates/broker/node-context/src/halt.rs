@@ -1,9 +1,9 @@
-//! Halting: a node that can no longer do its work exits as if it had crashed, so that other nodes take over.
-//!
+//! Halts a node that can no longer do its work. The node exits as if it had crashed, so that other nodes take over.
 //! A panic ends only its own thread or task. Without a halt, the node would keep serving requests and sending
-//! heartbeats while, for example, its metadata stops updating. A panic in a connection, the log cleaner, a move between
-//! log directories, tiered storage or the lag sampler does not halt the node: it can store records without them, and
-//! one bad input could halt every replica in turn.
+//! heartbeats while, for example, its metadata stops updating.
+//! Panics in connections, the log cleaner, log directory moves, tiered storage and the lag sampler do not halt the
+//! node. The node can store records without these components, and halting would let one bad input take down every
+//! replica in turn.
 
 use std::sync::OnceLock;
 
@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 #[derive(Default)]
 pub struct HaltReason(OnceLock<String>);
 
-/// Halts the node when a panic unwinds past it.
+/// A guard that halts the node if it is dropped during a panic.
 #[must_use = "the guard is only active while it is held"]
 pub struct HaltOnPanic<'h> {
     halt: &'h HaltReason,

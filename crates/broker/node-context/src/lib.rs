@@ -1,8 +1,7 @@
 //! The identity of a node and its view of the cluster, which every subsystem of the broker needs.
-//!
-//! The subsystems form a chain, and each holds the ones before it: [`NodeContext`], then `ReplicaManager` in
-//! `partition`, then `Coordinators` in `coordinator-runtime`, then `Broker` in `apis`. A function takes the first one
-//! that has what it needs, so its signature shows what it can touch.
+//! The subsystems are layered, and each holds the ones below it. From the bottom up, they are [`NodeContext`],
+//! `ReplicaManager` in `partition`, `Coordinators` in `coordinator-runtime`, and `Broker` in `apis`. A function takes
+//! the lowest layer that has what it needs, so its signature shows what it can access.
 
 mod configs;
 mod endpoints;
@@ -42,7 +41,7 @@ pub mod lifecycle_stage {
     pub const SHUTDOWN_APPROVED: u8 = 3;
 }
 
-/// A node as a member of its cluster.
+/// A node's identity, its configuration and its view of the cluster.
 pub struct NodeContext {
     /// `node.id`.
     pub node_id: NodeId,
@@ -54,7 +53,7 @@ pub struct NodeContext {
     pub clock: Arc<dyn Clock>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
-    /// The source of values that clients must not guess.
+    /// The random number generator for secrets, such as values that clients must not be able to guess.
     pub secret_rng: Mutex<SeededRng>,
     /// The metadata log and its committed image.
     pub quorum: Arc<MetadataQuorum>,
@@ -74,7 +73,8 @@ pub struct NodeContext {
     pub ready: AtomicBool,
     /// The reason why the node must exit, once there is one.
     pub halt: HaltReason,
-    /// Returns free memory to the operating system: all of it, or only what has been free for a while.
+    /// Returns unused heap memory to the operating system. If `all` is false, returns only memory that has been unused
+    /// for a while.
     pub release_memory: fn(all: bool),
 }
 

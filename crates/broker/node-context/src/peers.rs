@@ -3,13 +3,14 @@
 use network::PeerTransport;
 use std::sync::Arc;
 
-/// A node's connections to other nodes. A node responds to the requests on a connection in order, so requests that may
-/// wait use separate connections from those that must not.
+/// A node's connections to other nodes, with a separate transport for each kind of request. Responses on a connection
+/// are sent in request order, so sharing a connection would let a slow request delay an urgent one.
 #[derive(Clone, Debug)]
 pub struct PeerConnections {
     /// Raft votes and metadata log replication.
     pub quorum: Arc<dyn PeerTransport>,
-    /// Broker liveness probes. Their timeout is short and closes the connection.
+    /// The transport for broker liveness probes. Probes have a short timeout, and a probe that times out closes its
+    /// connection.
     pub liveness_probes: Arc<dyn PeerTransport>,
     /// Queries for the leader epoch that a replica knows.
     pub epochs: Arc<dyn PeerTransport>,
@@ -23,7 +24,7 @@ pub struct PeerConnections {
     pub replicas: Arc<dyn PeerTransport>,
     /// Requests to transaction coordinators.
     pub transactions: Arc<dyn PeerTransport>,
-    /// Transaction markers, which wait for all replicas.
+    /// The transport for WriteTxnMarkers requests, which can be slow because they wait for all replicas.
     pub markers: Arc<dyn PeerTransport>,
     /// Requests to share coordinators.
     pub share_state: Arc<dyn PeerTransport>,

@@ -1,5 +1,5 @@
-//! Time slicing for long-running work. A request may name a thousand partitions, each with a batch that takes 100 ms to
-//! scan, so it yields to the other tasks on its event loop in between (S16).
+//! Time slicing for long-running requests. A request may list a thousand partitions, each with a batch that takes 100
+//! ms to scan. The handler yields between partitions so that it does not block the other tasks on its event loop (S16).
 
 use std::sync::Arc;
 use types::{Clock, Monotonic};

@@ -1,5 +1,6 @@
-//! Replica-to-log-directory assignments that the controller has not recorded yet (KIP-858). Each is resent until it is
-//! recorded, because a replica whose directory is wrong in the metadata may not lead.
+//! Tracks the assignments of replicas to log directories that the controller has not recorded yet (KIP-858). Each
+//! assignment is resent until it is recorded, because a replica cannot become leader while the metadata lists the wrong
+//! directory for it.
 
 use parking_lot::Mutex;
 use protocol::messages::assign_replicas_to_dirs_request::{
@@ -8,7 +9,8 @@ use protocol::messages::assign_replicas_to_dirs_request::{
 use std::collections::BTreeMap;
 use types::{NodeId, Uuid};
 
-/// The maximum number of replicas per AssignReplicasToDirs request. Their metadata records share one batch.
+/// The maximum number of replicas per AssignReplicasToDirs request. The limit is needed because the controller writes
+/// all of a request's metadata records in one batch.
 const MAX_REPLICAS_PER_REQUEST: usize = 4_096;
 
 /// A directory ID, with the topic ID and partition index of a replica in it.
@@ -19,7 +21,8 @@ type Assignment = (Uuid, Uuid, i32);
 pub struct PendingDirAssignments(Mutex<BTreeMap<(Uuid, i32), Uuid>>);
 
 impl PendingDirAssignments {
-    /// Queues an assignment. `directory` is [`Uuid::LOST_DIR`] if the replica's directory is unknown and not present.
+    /// Queues the assignment of `replica` to `directory`. Pass [`Uuid::LOST_DIR`] if the replica was in a missing log
+    /// directory whose ID is unknown.
     pub(super) fn add(&self, replica: (Uuid, i32), directory: Uuid) {
         self.0.lock().insert(replica, directory);
     }

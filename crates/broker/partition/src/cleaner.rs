@@ -96,14 +96,16 @@ fn execute_plan(
 ) -> Result<CleaningStats, ReadError> {
     let (started, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
     let throttle = CleanerThrottle::new(manager, thread);
-    // Otherwise crash recovery would replay these segments' records from the write-ahead file into the new segments.
+    // Retire the write-ahead file's current records before compacting. Otherwise crash recovery would replay the old
+    // segments' records from the write-ahead file into the compacted segments.
     handle.wal.retire_area()?;
     let limits = KeyMapConfig { map_bytes_max: map_bytes_max(manager), hash_seed: manager.context.random_secret() };
     let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &throttle)?;
     while let Some(segment) = cleaning.next_segment()? {
         match partition.swap_cleaned_segment(plan, segment)? {
             Some(old) => handle.deletions.add(old),
-            // Retention deleted part of the log, or it was truncated. It will be planned again.
+            // The log has changed since compaction was planned, because of retention or truncation. Stop here; a later
+            // run makes a new plan.
             None => return Ok(cleaning.stats()),
         }
         if !(thread.sleep)(Duration::ZERO) {

@@ -1,6 +1,7 @@
-//! The flusher's work: it fsyncs segments whose data is so far durable only in the write-ahead file, and flushes entire
-//! logs before their recovery points are checkpointed. It also writes the checkpoint files, which tell startup what it
-//! does not need to reread.
+//! The tasks of a log directory's flusher thread:
+//! - Sync segments whose data is so far durable only in the write-ahead file.
+//! - Flush entire logs before their recovery points are checkpointed.
+//! - Write the checkpoint files, which tell startup which parts of the logs it does not need to reread.
 
 use crate::ReplicaManager;
 use crate::partition::Partition;
@@ -38,7 +39,7 @@ pub fn run_flush(manager: &ReplicaManager, at: usize, tasks: FlushTasks) -> bool
     if handle.is_offline() {
         return false;
     }
-    // Never retry a failed sync: the data is lost, but a second attempt would report success.
+    // Never retry a failed sync. The unsynced data is already lost, but a second attempt would report success.
     try_flush(manager, at, handle, tasks).inspect_err(|error| handle.report_failure(error)).is_ok()
 }
 
@@ -52,7 +53,8 @@ fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: 
         let waiting: Vec<_> = manager.partitions.in_dir(at).into_iter().filter(|log| log.awaits_flush()).collect();
         waiting.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, false))?;
     }
-    // A flush has synced most segments, which makes this cheap.
+    // Reclaiming the write-ahead file requires syncing the segments that it covers. That is cheap here, because the
+    // flush above has already synced most of them.
     if tasks.reclaim_wal {
         handle.wal.retire_area()?;
     }
@@ -70,11 +72,12 @@ fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirH
     Ok(())
 }
 
-/// The number of logs flushed with the same two syncs. A pending flush only names its files and keeps none open, but
-/// ten thousand of them take megabytes.
+/// The maximum number of logs that are flushed together and share two syncs. The limit bounds memory use: a pending
+/// flush holds only file names and no open files, but 10,000 pending flushes still take megabytes.
 const FLUSH_BATCH_SIZE: usize = 1_024;
 
-/// Flushes the logs of one log directory, in groups that share syncs. `closes` prepares them for a clean restart.
+/// Flushes the logs of one log directory, in groups that share their syncs. If `closes` is set, also prepares the logs
+/// for a clean restart.
 pub fn flush_logs(manager: &ReplicaManager, at: usize, closes: bool) -> Result<(), DiskError> {
     let all: Vec<_> = manager.partitions.in_dir(at).into_iter().collect();
     all.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, closes))
@@ -94,7 +97,8 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
     let flushed = partitions.iter().zip(&tickets);
     flushed.clone().try_for_each(|(partition, ticket)| partition.after_files_synced(ticket))?;
     partition_log::flush_names(disk, root, &tickets)?;
-    // A concurrent group commit may have received an I/O error first, in which case these syncs did not report it.
+    // Check whether a concurrent group commit failed. An I/O error is reported to only one sync, so the syncs above may
+    // have succeeded although data was lost.
     handle.wal.wait_for_commit_and_check()?;
     flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
 }
@@ -117,8 +121,8 @@ pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(),
         checkpoint
     })?;
     if name == checkpoint_name::LOG_START {
-        // Use the partitions that were checkpointed, not those that now have their names: a re-created topic must not
-        // inherit the old topic's log start offset.
+        // Notify the partition objects that were checkpointed instead of looking them up again by name. A topic that
+        // was re-created in the meantime must not inherit the old topic's log start offset.
         let dropped = partitions.iter().filter_map(|partition| partition.on_log_start_checkpointed(at, &checkpoint));
         dropped.for_each(|deletion| handle.deletions.add(deletion));
     }
@@ -138,8 +142,8 @@ fn partitions_checkpoint(
         let offset = match name {
             checkpoint_name::RECOVERY_POINT => checkpoints.recovery_point,
             checkpoint_name::HIGH_WATERMARK => checkpoints.high_watermark,
-            // Kafka records a log start offset only if the first segment's name does not imply it, and no cleaner
-            // offset for a log that was never compacted.
+            // Match Kafka, which omits two kinds of entries: a log start offset that equals the first segment's base
+            // offset, and the cleaner offset of a log that was never compacted.
             checkpoint_name::CLEANER if checkpoints.compacted_to == Offset::ZERO => continue,
             checkpoint_name::CLEANER => checkpoints.compacted_to,
             _ if checkpoints.log_start == Offset::ZERO => continue,

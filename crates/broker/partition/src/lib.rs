@@ -37,7 +37,7 @@ pub use preload::{ParallelRunner, Preloader};
 
 /// The replicas on this node and the disks that they are on. Corresponds to Kafka's `ReplicaManager`.
 pub struct ReplicaManager {
-    /// The node.
+    /// The node's identity and its view of the cluster.
     pub context: Arc<node_context::NodeContext>,
     /// All partitions with a replica on this node.
     pub partitions: Arc<Partitions>,
@@ -47,15 +47,15 @@ pub struct ReplicaManager {
     pub cold_reads: log_dirs::ColdReads,
 }
 
-/// Safety checks that tests can disable, to show that they would detect the resulting failure.
+/// Safety checks that a test can disable, to prove that the test detects the failure that the check prevents.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DisabledSafetyChecks {
     /// The checks disabled in logs.
     pub logs: partition_log::DisabledSafetyChecks,
     /// The checks disabled in replicas.
     pub replicas: replication::DisabledSafetyChecks,
-    /// Disables the rule that a replica whose log directory is missing is not re-created while the partition depends on
-    /// it.
+    /// Disables the check that keeps a replica from being re-created empty when its log directory is missing and the
+    /// partition still depends on that replica's data.
     pub skip_lost_replica_wait: types::NegativeControl,
 }
 
@@ -83,28 +83,29 @@ type Settings = (Arc<TopicConfig>, Arc<LogConfig>);
 pub struct Partitions {
     node: NodeId,
     clock: Arc<dyn Clock>,
-    /// This process's incarnation ID in a cluster. The node leads nothing until the metadata contains it. `None` for a
-    /// node that no other node can take over from.
+    /// The incarnation ID of this process. The node does not act as leader of any partition until the metadata contains
+    /// this ID. Unset on a standalone node, where no other node can have taken over.
     incarnation: OnceLock<Uuid>,
-    /// Whether the metadata contains this incarnation.
+    /// Whether the metadata contains a broker registration with this process's incarnation ID.
     is_registered: AtomicBool,
     /// The safety checks that logs and replicas skip in negative-control tests.
     disabled_checks: DisabledSafetyChecks,
     dirs: Arc<Vec<LogDirHandle>>,
     /// One handle per log directory, shared by its partitions.
     dir_contexts: Vec<Arc<LogDirContext>>,
-    /// Whether each directory is listed in `log.dirs`. New partitions are created only there, because Kafka looks for
-    /// them nowhere else.
+    /// Whether each directory is listed in `log.dirs`. New partitions are created only in listed directories, because
+    /// Kafka would not find them anywhere else.
     is_data_dir: Vec<bool>,
     by_id: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
-    /// Per-topic produce and fetch counters, including partitions that have left this node. A counter that dropped when
-    /// a partition leaves would look like a restart.
+    /// Per-topic produce and fetch counters. They keep the traffic of partitions that have since left this node,
+    /// because a counter that decreased would look like a restart to monitoring tools.
     traffic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
     /// Partition directories that have not been opened yet.
     found_dirs: Mutex<BTreeMap<TopicPartition, FoundPartitionDir>>,
     /// Duplicate partition directories in other log directories, in addition to the one in `found_dirs`.
     duplicate_dirs: Mutex<Vec<(TopicPartition, FoundPartitionDir)>>,
-    /// Set while startup opens partitions if a log directory from the previous run is missing or has failed.
+    /// Whether a log directory from the previous run is missing or has failed. Set only while partitions are being
+    /// opened at startup.
     has_missing_dirs: AtomicBool,
     /// The partitions in missing log directories, with their topic IDs.
     in_missing_dirs: Mutex<BTreeMap<TopicPartition, Uuid>>,
@@ -114,7 +115,8 @@ pub struct Partitions {
     is_tiering_enabled: bool,
     /// Replica locations that differ from the metadata and must be sent to the controller.
     pub assignments: PendingDirAssignments,
-    /// Whether any topic has required schema validation since startup. Lets most nodes skip the check.
+    /// Whether any topic has required schema validation since startup. If not, the produce path skips schema checks
+    /// entirely.
     may_validate_schemas: AtomicBool,
     /// Whether any topic has been compacted since startup.
     may_have_compacted_topics: AtomicBool,
@@ -217,9 +219,10 @@ impl Partitions {
         (0..self.dirs.len()).find(is_named)
     }
 
-    /// Returns the unopened partitions of a log directory with their checkpointed offsets, which must be preserved.
-    /// These are the logs that failed to open and those that the metadata has not mentioned since startup. A cluster
-    /// node receives metadata only after it has reached the other nodes.
+    /// Returns the partitions in a log directory whose logs are not open, with their checkpointed offsets. New
+    /// checkpoint files must preserve these offsets.
+    /// A log is not open if opening it failed, or if the metadata has not listed it since startup. The latter can last
+    /// a while, because a cluster node receives metadata only after it has reached the other nodes.
     pub(crate) fn unopened_in(&self, dir: usize) -> Vec<(TopicPartition, Checkpoints)> {
         let to_checkpoints = |(tp, found): (&TopicPartition, &FoundPartitionDir)| {
             let checkpoints = Checkpoints {
@@ -237,8 +240,8 @@ impl Partitions {
         all
     }
 
-    /// Returns whether a partition that previously failed to open must be left alone. Re-creating it would lose its
-    /// data.
+    /// Returns whether a partition whose log failed to open must stay offline. Re-creating such a partition would lose
+    /// its data.
     fn must_stay_unopened(&self, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
         let mut missing = self.in_missing_dirs.lock();
         if missing.contains_key(tp) && self.can_recreate_replica(registration) {
@@ -254,8 +257,9 @@ impl Partitions {
             || self.failed_to_open.lock().values().any(|(_, found)| is_unrecovered(found))
     }
 
-    /// Returns the changes that partitions and replica fetchers must apply. When this incarnation first appears in the
-    /// metadata, that is all topics: until then the node has led nothing and has re-created no lost replica.
+    /// Returns the metadata changes that partitions and replica fetchers must apply.
+    /// When this process's registration first appears in the metadata, all topics are reported as changed. Until then,
+    /// the node has deferred both becoming leader and re-creating lost replicas.
     pub fn changes_to_apply<'c>(
         &self,
         image: &MetadataImage,
@@ -281,7 +285,8 @@ impl Partitions {
                 None => self.remove_topic(*id, config, image, &mut renamed),
             }
         }
-        // This must happen before a re-created topic gets its directories.
+        // Sync the renames of deleted partition directories before a re-created topic creates directories with the same
+        // names.
         self.sync_renamed(renamed);
         let count = missing.len();
         self.open_all(missing);
@@ -343,15 +348,17 @@ impl Partitions {
         self.incarnation.get_or_init(|| incarnation);
     }
 
-    /// Returns true once, when this incarnation first appears in the metadata.
+    /// Returns true exactly once: the first time that the metadata contains a registration with this process's
+    /// incarnation ID.
     fn check_newly_registered(&self, image: &MetadataImage) -> bool {
         let Some(incarnation) = self.incarnation.get() else { return false };
         let is_known = image.broker(self.node).is_some_and(|broker| broker.record.incarnation_id == *incarnation);
         is_known && !self.is_registered.swap(true, Ordering::AcqRel)
     }
 
-    /// Applies the controller's leader and ISR state to a partition. A partition that a previous incarnation led is not
-    /// led until the controller has registered this one, because another node may be the leader by now.
+    /// Applies the controller's leader and ISR state to a partition.
+    /// If the metadata names this node as leader but does not contain this process's registration yet, does nothing.
+    /// That leadership dates from before the restart, and another node may be the leader by now.
     fn elect(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
         let is_known = self.incarnation.get().is_none() || self.is_registered.load(Ordering::Acquire);
         if registration.leader == self.node && !is_known {
@@ -386,8 +393,9 @@ fn resolve_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (T
         TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs should be valid")
     });
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
-        // Clients rely on committed offsets, so a crash must not roll them back. Likewise, local segments are deleted
-        // once the remote log metadata says that they are uploaded.
+        // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
+        // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
+        // local segments are deleted once it says that they are uploaded.
         (resolved.durability, resolved.remote_log) = (Durability::Fsync, None);
     }
     let expiration_ms = node("producer.id.expiration.ms").and_then(|value| value.parse().ok()).unwrap_or(86_400_000);

@@ -1,17 +1,14 @@
 //! Moves replicas between the log directories of this node (AlterReplicaLogDirs, KIP-113).
-//!
-//! ```text
-//! 1. The log is copied up to the high watermark into a future log, `TOPIC-N.ID-future`, in the destination log
-//!    directory, as in Kafka.
+//! 1. The log is copied up to the high watermark into a future log in the destination log directory. As in Kafka, the
+//!    future log's directory is named `TOPIC-N.ID-future`.
 //! 2. The metadata assigns the replica to the destination log directory.
-//! 3. Under the partition's lock, the rest is copied and synced, the future log's directory gets the partition's
-//!    name, and the old directory is renamed for deletion.
-//! ```
+//! 3. Under the partition's lock, the remaining records are copied and synced. The future log's directory is then
+//!    renamed to the partition's name, and the old directory is renamed for deletion.
 //!
 //! Records are acknowledged from only one directory at a time. A crash during step 3 may leave two complete directories
-//! with the partition's name. A marker identifies this case, and the metadata decides which one is used. While a
-//! `-future` directory exists, a partition without a directory of its own is in a missing log directory. It is
-//! re-created only to replicate from another node.
+//! with the partition's name. A move marker identifies this case, and the metadata decides which directory is used.
+//! If a partition has a `-future` directory but no regular one, its current log must be in a missing log directory.
+//! Such a partition is re-created only if it can replicate its data from another node.
 
 use super::Partitions;
 use super::partition::{Checkpoints, LogDirMoveError, MAX_LOCKED_COPY_BYTES, Partition, append_chunk};
@@ -60,7 +57,7 @@ struct LogDirMove {
     tp: TopicPartition,
     target_dir: usize,
     future_log: Option<Log>,
-    /// The end offset of the future log. The next field is its size.
+    /// The end offset of the future log.
     end: Offset,
     bytes: u64,
     /// When the new assignment was last sent to the controller.
@@ -72,11 +69,11 @@ struct LogDirMove {
 pub struct Future {
     pub tp: TopicPartition,
     pub bytes: u64,
-    /// The number of offsets by which it trails the current log.
+    /// How many offsets the future log is behind the partition's current log.
     pub lag: i64,
 }
 
-/// All moves of the node.
+/// All replica moves between log directories that are in progress on this node.
 #[derive(Default)]
 pub(super) struct LogDirMoves {
     pending: Mutex<BTreeMap<Key, LogDirMove>>,
@@ -85,7 +82,8 @@ pub(super) struct LogDirMoves {
     /// The recent combined copy rate of all moves.
     copy_rate: Mutex<Rate>,
     leftovers: Mutex<Vec<LeftoverFutureLog>>,
-    /// Partitions being moved into a log directory. Its checkpoint files must list them before the move completes.
+    /// The partitions that are being moved, each with its destination log directory and checkpoint offsets. The
+    /// destination's checkpoint files must list a partition before its move completes.
     pub(super) incoming: Mutex<BTreeMap<TopicPartition, (usize, Checkpoints)>>,
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
 }
@@ -129,8 +127,8 @@ impl LogDirMoves {
         Some((key, one.target_dir, one.future_log.take(), one.assignment_sent_at))
     }
 
-    /// Removes the move to `to`, but not a different one requested in the meantime. Returns false if the move was
-    /// canceled in the meantime.
+    /// Removes the partition's pending move if its destination is log directory `to`. A newer move to another directory
+    /// is kept. Returns false if the partition has no pending move, which means that the move was canceled.
     fn end(&self, key: Key, to: usize) -> bool {
         let mut pending = self.pending.lock();
         let is_known = pending.contains_key(&key);
@@ -166,8 +164,9 @@ impl Partitions {
         }
     }
 
-    /// Reassigns the current directory after an abandoned move. The metadata may name the destination, and would treat
-    /// the replica as lost if that directory failed.
+    /// After an abandoned move, tells the controller that the replica is still in its current log directory. The
+    /// metadata may already name the destination directory, and the replica would then be treated as lost if the
+    /// destination failed.
     fn reassign_current_dir(&self, key: Key, partition: &Partition) {
         let Some(directory) = self.dirs[partition.dir()].dir.meta().directory_id else { return };
         self.assignments.add(key, directory);
@@ -181,9 +180,10 @@ impl Partitions {
         }
     }
 
-    /// Returns whether the partition has a future log, which implies that its current log exists somewhere. A future
-    /// log without a topic ID is ignored: it was interrupted before the metadata learned of it, and may belong to an
-    /// earlier topic with the same name.
+    /// Returns whether the partition has a future log, which implies that its current log exists in some other log
+    /// directory.
+    /// A future log without a topic ID is ignored. Its creation was interrupted before the move was recorded in the
+    /// metadata, and it may belong to an earlier topic with the same name.
     pub(super) fn has_future(&self, tp: &TopicPartition, id: Uuid) -> bool {
         let is_its = |left: &LeftoverFutureLog| {
             let disk = self.dirs[left.dir].dir.disk();
@@ -222,8 +222,9 @@ impl Partitions {
         };
         let from = partition.dir();
         if self.dirs[from].is_offline() {
-            // Keep the future log's directory. It prevents a restart without the failed log directory from creating an
-            // empty log.
+            // The source log directory has failed, so abandon the move but keep the future log's directory. If the node
+            // restarts without the failed log directory, the future log shows that the partition had data, and prevents
+            // it from being re-created empty.
             self.moves.end(key, target_dir);
             self.reassign_current_dir(key, &partition);
             return true;
@@ -243,7 +244,7 @@ impl Partitions {
                 }
             }
             Ok(None) if self.moves.end(key, target_dir) => {}
-            // The move was canceled too late, so move the partition back.
+            // The move was canceled, but had already completed. Move the partition back to its original log directory.
             Ok(None) => self.request_move(key, &step.partition, from),
             Err(error) => {
                 let partition = &step.partition.tp;
@@ -257,8 +258,8 @@ impl Partitions {
         true
     }
 
-    /// Restarts from scratch the moves interrupted by a shutdown or crash. Their future logs may have missed a
-    /// truncation.
+    /// Restarts the moves that a shutdown or crash interrupted. Each move copies the log again from the beginning,
+    /// because its old future log may have missed a truncation.
     fn restart_interrupted_moves(&self, manager: &ReplicaManager) {
         if self.moves.leftovers.lock().is_empty() {
             return;
@@ -326,8 +327,8 @@ impl LogDirMoveStep<'_> {
             }
             let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
             self.partitions.moves.copy_rate.lock().record(now, window, chunk.bytes.len() as f64);
-            // A log that is being written is never fully copied. Proceed once the remainder is small enough to copy
-            // while writes are blocked.
+            // The future log can never fully catch up with a log that is being written. Continue to the final step only
+            // when the remaining data is small enough to copy while writes are blocked.
             if !chunk.is_last || chunk.bytes.len() >= MAX_LOCKED_COPY_BYTES {
                 return Ok(Some((copy, 0, self.assignment_sent_at)));
             }
@@ -393,7 +394,8 @@ impl LogDirMoveStep<'_> {
         let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.handle());
         copy.flush()?;
         let (_, log_start) = self.partition.future_log_params();
-        // No state from a previous partition with this name in this directory may apply to this one.
+        // Clear any state that an earlier partition with the same name left in the destination log directory, so that
+        // it is not applied to this partition.
         handle.purge_removed(tp)?;
         handle.invalidate_wal(tp, self.key.0)?;
         let checkpoints =
@@ -439,7 +441,8 @@ impl LogDirMoveStep<'_> {
             let (from, directory) = (copy.partition_dir().path(), handle.dir.partition_dir(tp));
             handle.dir.disk().rename(&from, &directory.path()).map_err(DiskError::context("rename", &from))?;
             handle.dir.sync_names()?;
-            // From here on the future log is authoritative, whatever happens to the old directory.
+            // From this point on, the copy in the destination is the partition's log, even if renaming the old
+            // directory fails.
             let renamed = old.dir.rename_with_suffix(tp, unique, "delete");
             match renamed.and_then(|path| old.dir.sync_names().map(|()| path)) {
                 Ok(path) => retired = Some(path),
@@ -489,7 +492,7 @@ mod tests {
     use types::{Monotonic, Offset, TopicPartition, Uuid};
 
     #[test]
-    fn ending_a_move_keeps_a_newer_move_of_the_partition() {
+    fn ending_log_dir_move_keeps_newer_move_to_other_directory() {
         let (moves, key) = (LogDirMoves::default(), (Uuid(1), 0));
         let target_dir = |target_dir: usize| {
             let (tp, paused_until) = (TopicPartition::new("t", 0), Monotonic(0));

@@ -1,7 +1,6 @@
 //! Opens or creates partition logs and brings the partitions online.
-//!
-//! New logs are created in groups on the metadata publisher thread, which syncs once per group. No other topic's commit
-//! has to sync them, and the file system never has much to write back at once.
+//! New logs are created in groups on the metadata publisher thread, which syncs once per group. This keeps their syncs
+//! out of other topics' commits, and limits how much the file system has to write back at once.
 
 use super::Partitions;
 use super::partition::Partition;
@@ -14,8 +13,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, TopicPartition};
 
-/// The number of partitions opened before the first of them is served, so that new ones share their syncs. Each costs a
-/// few hundred bytes in the meantime, plus file system writeback that other writers wait for.
+/// The number of partitions that are opened as one group before any of them is served, so that new partitions share
+/// their syncs. A larger group would use more memory (a few hundred bytes per partition) and cause more file system
+/// writeback that other writers must wait for.
 const OPEN_BATCH_SIZE: usize = 512;
 
 /// A partition's log, before it is served.
@@ -28,7 +28,7 @@ struct OpenedLog {
     high_watermark: Offset,
 }
 
-/// The new partitions of one group that are in the same log directory and share its syncs.
+/// The newly created partitions in one log directory that are synced together.
 struct NewPartitionsInDir {
     /// Set if no partition can be created because the log directory no longer exists.
     missing_dir_error: Option<LogError>,
@@ -78,7 +78,8 @@ impl Partitions {
         names.sort_unstable();
         self.sync_new_partitions(&mut opened, &mut dirs);
         opened.into_iter().for_each(|(missing, log)| self.bring_online(missing, log));
-        // Remove them only now, because a checkpoint written in the meantime must still list them.
+        // Remove the partitions from `found_dirs` only after they are online. A checkpoint written while they were
+        // being opened must still list them.
         self.found_dirs.lock().retain(|tp, _| names.binary_search(tp).is_err());
     }
 
@@ -107,7 +108,8 @@ impl Partitions {
                 .is_ok()
         });
         let named = self.sync_each_dir(dirs, |handle, new| {
-            // Sync outside the committer's group commit, which would otherwise have to wait for this.
+            // Sync on this thread instead of in the log directory's group commit, so that commits of other partitions
+            // do not wait for this sync.
             partition_log::commit(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
             handle.wal.wait_for_commit_and_check()
         });
@@ -219,7 +221,8 @@ impl Partitions {
         let UnopenedPartition { tp, id, registration, settings: (topic, _) } = missing;
         let handle = &self.dirs[at];
         log.attach_wal(Arc::clone(&handle.wal), id);
-        // Deleted records were committed, even if the checkpointed high watermark is older.
+        // Only committed records can be deleted, so the high watermark is at least the log start offset, even if the
+        // checkpointed high watermark is lower.
         let high_watermark = high_watermark.max(log.log_start());
         let replica = Replica::new(self.node, true, log.log_end(), high_watermark)
             .with_disabled_checks(self.disabled_checks.replicas);
@@ -227,8 +230,8 @@ impl Partitions {
         let index = tp.partition.0;
         let traffic = Arc::clone(self.traffic.lock().entry(id).or_default());
         let partition = Arc::new(Partition::new(tp, dir_context, log, replica, topic, traffic));
-        // This also applies to a log created before this startup: the node may have crashed before it learned the
-        // remote state.
+        // Block the partition until its remote segments are known. This is needed even for a log created before this
+        // startup, because the node may have crashed before it learned which segments are in tiered storage.
         if self.is_tiering_enabled && partition.is_tiered() && registration.leader_epoch.0 > 0 {
             partition.block_until_remote_known();
         }

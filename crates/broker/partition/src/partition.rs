@@ -105,7 +105,7 @@ pub trait HighWatermarkListener: Send + Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CommitQueueStatus {
     NotQueued,
-    /// To be committed within a bounded time, since no request is waiting.
+    /// No request is waiting, so the commit can be deferred for a bounded time.
     Deferred,
     /// To be committed in the next group commit.
     Immediate,
@@ -118,7 +118,7 @@ pub enum Event {
     RecordsVisible,
     /// Records were appended. Followers replicate them before they are visible.
     Appended,
-    /// The partition changed while idle in this follower's fetch session.
+    /// The partition changed while it was marked as idle in the fetch session of the follower with this node ID.
     ChangedWhileIdle(NodeId),
     /// More of the log is on disk.
     Durable,
@@ -136,9 +136,11 @@ struct State {
     requested_log_start: Offset,
     /// Whether the log's remote segments in tiered storage are known.
     is_remote_state_known: bool,
-    /// Whether this leader has found records without remote log metadata. Limits the error log to one line.
+    /// Whether this leader has found offsets for which the remote log metadata has no segment. Used to log that error
+    /// only once.
     has_remote_gap: bool,
-    /// Whether the log is empty and may have to start after the records in tiered storage.
+    /// Whether this empty log is waiting to learn which records are in tiered storage, because it may have to start
+    /// after them.
     awaits_remote_state: bool,
     commit_queue_status: CommitQueueStatus,
     deleted: bool,
@@ -162,8 +164,10 @@ impl State {
         Ok(())
     }
 
-    /// Returns how to enqueue the partition with the committer so that it reaches `status`. Returns `NotQueued` if it
-    /// already has that status, or will after the commit batching delay.
+    /// Raises the partition's commit queue status to `status`, and returns the status with which the caller must
+    /// enqueue the partition with the committer.
+    /// Returns `NotQueued` if the caller need not enqueue it: nothing is unsynced, the partition is already queued with
+    /// at least that urgency, or a commit batching delay is in progress.
     fn queue(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
         if !self.replica.has_unsynced_records() || self.commit_queue_status >= status || self.is_delaying_commit() {
             return CommitQueueStatus::NotQueued;
@@ -201,8 +205,8 @@ impl State {
             }
             waits
         });
-        // A connection waits on its oldest request. Waking that one last lets it find all responses ready and send them
-        // together.
+        // Wake the commit waiters newest first. A connection waits only on its oldest request, so when that one is
+        // woken, all of its responses are ready and can be sent together.
         woken[readers..].reverse();
         woken
     }
@@ -234,7 +238,8 @@ impl State {
     /// Fails if they never will be: another leader has overwritten them, or the partition accepts no more writes.
     fn is_committed(&self, awaited: AwaitedOffset) -> Result<bool, ApiError> {
         let AwaitedOffset { end, epoch } = awaited;
-        // The log has no epoch for records that retention has deleted.
+        // If retention has deleted the records, the log no longer knows their epoch. Assume that it is the epoch in
+        // which they were appended.
         let last_epoch = self.log.epochs().epoch_for_offset(Offset(end.0 - 1)).unwrap_or(epoch);
         if self.replica.leader().1 != epoch && (last_epoch != epoch || end > self.log.log_end()) {
             let reason = format!(
@@ -397,15 +402,16 @@ impl Partition {
             }
             moved.waiters.extend(state.take_all_waiters());
         }
-        // The replica fetcher no longer requests a commit for the last replicated records, so do it here.
+        // A newly elected leader must request the commit of the last records that it replicated, because its replica
+        // fetcher no longer does so.
         let enqueue = if is_elected { state.queue(CommitQueueStatus::Immediate) } else { CommitQueueStatus::NotQueued };
         drop(state);
         self.enqueue_commit(enqueue);
         moved.notify();
     }
 
-    /// Returns whether the partition is under min ISR and so rejects acks=all, and the lag of its slowest follower in
-    /// records.
+    /// Returns two values: whether the partition has too few in-sync replicas to accept acks=all, and how many records
+    /// its slowest follower is behind.
     pub fn lag(&self) -> (bool, i64) {
         let state = self.lock();
         (state.replica.check_min_isr().is_err(), state.replica.lag())
@@ -451,8 +457,8 @@ impl Partition {
     /// Applies new topic and log configs.
     pub(crate) fn reconfigure(self: &Arc<Self>, config: Arc<TopicConfig>, log: Arc<LogConfig>) {
         let mut state = self.lock();
-        // With `pagecache` durability a record is committed once it is written, so buffered records must be written
-        // out.
+        // Write out any buffered records when switching to `pagecache` durability, because that mode treats appended
+        // records as committed without waiting for a sync.
         if config.durability != Durability::Fsync
             && let Err(error) = state.log.write_buffered()
         {
@@ -462,7 +468,8 @@ impl Partition {
         }
         let moved = state.replica.reconfigure(config.durability == Durability::Fsync, config.min_insync_replicas);
         if config.remote_log.is_some() && !self.is_tiered() {
-            // After a crash, a tiered log trusts its checkpointed start offset, even below its first segment.
+            // Checkpoint the log start offset when tiering is enabled. After a crash, a tiered log trusts the
+            // checkpointed offset even if it is below the first local segment, so the checkpoint must be current.
             drop(self.dir_context.load().flusher.request_log_start_checkpoint());
         }
         self.config.store(config);
@@ -474,8 +481,8 @@ impl Partition {
         wake_all(woken);
     }
 
-    /// Marks the partition as deleted and wakes its waiting requests. Returns the log's open files and how long to
-    /// retain them, in milliseconds.
+    /// Marks the partition as deleted and wakes its waiting requests. Returns the log's open files, and the number of
+    /// milliseconds to keep those files before releasing them.
     pub fn delete(&self) -> (ReleasedFiles, i64) {
         let mut state = self.lock();
         state.deleted = true;
@@ -531,10 +538,9 @@ impl Partition {
         self.lock().log.release_files();
     }
 
-    /// Returns the files to sync so that recovery need not read the log's current contents. `closes` prepares the log
-    /// for a clean restart.
-    ///
-    /// Returns `None` if there is nothing to sync, or the partition is no longer in log directory `dir`.
+    /// Starts a flush. Returns the files that must be synced so that recovery can skip the log's current contents. If
+    /// `closes` is set, also prepares the log for a clean restart.
+    /// Returns `None` if there is nothing to sync, or if the partition is no longer in log directory `dir`.
     pub(crate) fn prepare_flush(&self, dir: usize, closes: bool) -> Result<Option<PendingLogFlush>, DiskError> {
         let mut state = self.lock();
         if state.deleted || self.dir() != dir {

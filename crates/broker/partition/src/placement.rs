@@ -1,20 +1,19 @@
-//! Replica placement on this node: which of several directories with the same name belongs to a partition, which log
-//! directory gets a new partition, and which partitions are in a missing log directory.
-//!
-//! A partition that the metadata assigns to a log directory (KIP-858) is opened or created there or nowhere.
-//! Re-creating it elsewhere would silently lose acknowledged records. A partition that this node's controller creates
-//! has a log directory from its first metadata record ([`LogDirAssigner`]). So a partition that startup does not find
-//! is either in that directory or was never created. It is opened or created once the directory is back, however many
-//! restarts later.
-//!
-//! Only another controller leaves a partition without a log directory: Kafka's does until the broker reports where it
-//! placed it. Startup creates such a partition if all log directories of the node's last registration are present. If
-//! one is missing, the partition may be in it, so it is marked LOST, in the metadata too, because the next startup will
-//! not know which directories existed. A lost partition is opened where it is found and never created. Kafka re-creates
-//! it if no configured directory is offline, even if the directory that has it was removed from `log.dirs`.
-//!
-//! There is one exception, for a replaced disk. A replica that the partition no longer depends on is re-created and
-//! replicates from its leader ([`Partitions::can_recreate_replica`]).
+//! Replica placement on this node. This module decides which log directory gets a new partition, which of several
+//! directories with the same name belongs to a partition, and which partitions are in a missing log directory.
+//! If the metadata assigns a partition to a log directory (KIP-858), the partition is opened or created only in that
+//! directory. Re-creating it elsewhere would silently lose acknowledged records. When this node's controller creates a
+//! partition, its first metadata record already names a log directory ([`LogDirAssigner`]). If startup does not find
+//! such a partition, it is therefore either in that directory or was never created. It is opened or created when the
+//! directory is available again, even after several restarts.
+//! A partition can lack an assigned log directory only if another controller created it. For example, Kafka's
+//! controller assigns none until the broker reports where it placed the partition. Startup creates such a partition
+//! only if all log directories of the node's last registration are present. If one is missing, it may contain the
+//! partition, so the partition is marked LOST. The mark is also stored in the metadata, because the next startup will
+//! not know which directories existed.
+//! A lost partition is opened wherever it is found, but is never re-created. Kafka re-creates it whenever no configured
+//! directory is offline, even if the directory that contains it was removed from `log.dirs`.
+//! There is one exception, which allows a disk to be replaced. If the partition no longer depends on this replica's
+//! data, the replica is re-created and replicates from its leader ([`Partitions::can_recreate_replica`]).
 
 use super::{FoundPartitionDir, LeftoverFutureLog, Partitions};
 use crate::Settings;
@@ -48,7 +47,7 @@ impl FoundPartitionDirs {
     }
 }
 
-/// The ID of a partition's log directory that is missing from this node.
+/// The ID of the log directory that a partition is assigned to, when that directory is missing from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OfflineLogDirId(Uuid);
 
@@ -59,7 +58,8 @@ impl Partitions {
         let mut found = self.found_dirs.lock();
         for (tp, other) in self.duplicate_dirs.lock().iter_mut() {
             let Some((topic, first)) = image.topics().by_name(&tp.topic).zip(found.get_mut(tp)) else { continue };
-            // Two directories with the same topic ID come from a move interrupted by a crash. The metadata decides.
+            // Two directories have the same topic ID if a crash interrupted a move between log directories. Use the one
+            // that the metadata assigns the replica to.
             let registration = topic.partition(tp.partition.0);
             let assigned = registration.map(|registration| registration.directory_of(self.node));
             let is_elsewhere = |found: &FoundPartitionDir| self.dirs[found.dir].dir.meta().directory_id != assigned;
@@ -90,9 +90,11 @@ impl Partitions {
         self.dirs.iter().position(|dir| dir.dir.meta().directory_id == Some(id))
     }
 
-    /// Returns the log directories eligible for a new partition, each with its partition count in the metadata. If all
-    /// are cordoned or offline, those are returned, preferring cordoned ones: a partition without a log directory is
-    /// lost when any directory goes missing.
+    /// Returns the log directories that may receive a new partition, each with the number of partitions that the
+    /// metadata assigns to it.
+    /// If every directory is cordoned or offline, returns the cordoned ones, or failing that the offline ones. Any
+    /// assignment is better than none, because a partition without a log directory is marked lost as soon as any
+    /// directory goes missing.
     fn count_assigned(&self, image: &MetadataImage) -> Vec<(Uuid, usize)> {
         let local_broker = image.broker(self.node);
         let dirs = self.dirs.iter().zip(&self.is_data_dir).filter(|(_, is_for_logs)| **is_for_logs);
@@ -117,9 +119,12 @@ impl Partitions {
         self.is_data_dir[at] && !self.dirs[at].is_offline()
     }
 
-    /// Returns whether a replica whose log directory is missing may start empty in another one. Another node must be
-    /// the leader. This incarnation must be registered and in neither the ISR nor the ELR, so it cannot lead before it
-    /// has caught up. While a log directory is offline, the replica waits for it, as in Kafka.
+    /// Returns whether a replica whose log directory is missing may be re-created empty in another log directory. All
+    /// of the following must hold:
+    /// - Another node is the leader.
+    /// - This process is registered, and the replica is in neither the ISR nor the ELR. It therefore cannot become
+    ///   leader before it has caught up.
+    /// - No log directory is offline. As in Kafka, the replica waits for an offline directory to return.
     pub(super) fn can_recreate_replica(&self, partition: &PartitionRegistration) -> bool {
         let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
@@ -136,8 +141,8 @@ impl Partitions {
         self.assigned_dir(missing, counts).or_else(|offline_dir| {
             let at = self.least_loaded_dir(counts).filter(|_| self.can_recreate_replica(missing.registration)).ok_or(offline_dir)?;
             tracing::info!(partition = %missing.tp, "the replica's log dir is gone; replicating it again from the leader");
-            // Assign it even if the metadata already names this directory: the controller may be about to learn that
-            // the replica is lost.
+            // Send the assignment even if the metadata already names this directory, because an earlier report that the
+            // replica is lost may still be on its way to the controller.
             self.dirs[at].dir.meta().directory_id.into_iter().for_each(|id| self.assign(missing, id));
             Ok(at)
         })
@@ -154,11 +159,12 @@ impl Partitions {
         let assigned = missing.registration.directory_of(self.node);
         let preferred = self.moves.take_preferred_dir(&missing.tp).filter(|at| self.is_usable(*at));
         match assigned {
-            // The partition was being moved, so its log exists somewhere.
+            // The partition has a future log, so it was being moved and its current log must exist in a missing log
+            // directory.
             _ if self.has_future(&missing.tp, missing.id) => Err(OfflineLogDirId(Uuid::LOST_DIR)),
             Uuid::LOST_DIR => Err(OfflineLogDirId(assigned)),
-            // A log directory from the previous run may have the partition. The metadata may name a different one if it
-            // reflects a move that was unfinished or canceled.
+            // A log directory from the previous run is missing and may contain the partition. The metadata does not
+            // rule this out, because it either names no directory or may reflect an unfinished or canceled move.
             id if (id.is_reserved_dir() || may_have_moved(missing.registration))
                 && self.has_missing_dirs.load(Ordering::Relaxed) =>
             {
@@ -179,8 +185,8 @@ impl Partitions {
         }
     }
 
-    /// Pins a partition to the log directory in which its creation failed. A partition directory may remain there, and
-    /// a second one in another log directory would prevent the node from starting.
+    /// Assigns a partition to the log directory in which its creation failed. A partial partition directory may remain
+    /// there, and creating a second one in another log directory would prevent the node from starting.
     pub(super) fn pin_partially_created(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         self.report_dir_assignment(missing, dir);
         if self.dirs[dir].is_offline() {
@@ -216,9 +222,9 @@ impl LogDirAssigner for Partitions {
     }
 }
 
-/// Returns whether the metadata may previously have named another log directory for the partition. A leader change
-/// bumps both epochs and a directory change only the partition epoch, so while they are equal only the leader has
-/// changed.
+/// Returns whether the metadata may previously have assigned the partition to another log directory.
+/// A leader change increments both the leader epoch and the partition epoch, whereas a directory change increments only
+/// the partition epoch. If the two epochs are equal, the directory has never changed.
 fn may_have_moved(partition: &PartitionRegistration) -> bool {
     partition.partition_epoch != partition.leader_epoch.0
 }

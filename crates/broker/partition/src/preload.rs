@@ -1,6 +1,6 @@
-//! Opens the logs found at startup before their partitions are created. Several logs per log directory are opened
-//! concurrently (`num.recovery.threads.per.data.dir`), those that need recovery first. The order does not affect the
-//! result.
+//! Opens the logs found at startup ahead of time, before their partitions are brought online.
+//! Each log directory opens `num.recovery.threads.per.data.dir` logs concurrently. Logs that need recovery are opened
+//! first, but the order does not affect the result.
 
 use super::{FoundPartitionDir, Partitions};
 use config::NodeConfig;
@@ -22,7 +22,8 @@ pub trait ParallelRunner: std::fmt::Debug + Send + Sync {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync));
 }
 
-/// An opened log and whether its directory has a topic ID; `None` if the directory belongs to another topic.
+/// The result of opening a log: the log, and whether its directory records a topic ID. Holds `None` if the directory
+/// belongs to another topic with the same name.
 type OpenLogResult = Result<Option<(Log, bool)>, LogError>;
 
 /// The threads that preload logs, and the logs they have opened.

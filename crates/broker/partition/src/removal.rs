@@ -1,8 +1,7 @@
-//! Renames partition directories: those of deleted topics, which are removed later, and stray ones that no topic owns,
-//! which are kept.
-//!
-//! A topic with ten thousand partitions has as many directories. They are renamed one by one, and their log directory
-//! is synced a few times along the way.
+//! Renames partition directories that are no longer in use. Directories of deleted topics are renamed and removed
+//! later. Stray directories, which belong to no topic, are renamed and kept.
+//! A topic can have 10,000 partition directories. They are renamed one by one, and the log directory is synced after
+//! each batch of renames.
 
 use super::Partitions;
 use config::NodeConfig;
@@ -14,8 +13,8 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use types::{TopicPartition, Uuid};
 
-/// The number of directories renamed between syncs. The file system writes them all at once, and producers wait for
-/// that.
+/// The number of directories renamed between syncs. A sync writes all pending renames at once and producers have to
+/// wait for it, so the number is kept small.
 const RENAMES_PER_SYNC: usize = 512;
 
 /// The directories renamed since the log directories were last synced.
@@ -46,7 +45,8 @@ impl Partitions {
             self.rename_for_deletion(&tp, found.dir, ReleasedFiles::default(), delay_ms, renamed);
         }
         self.traffic.lock().remove(&id);
-        // Their directories become strays once their log directory is back.
+        // Forget the topic's partitions in missing log directories. When such a log directory returns, their
+        // directories are renamed as strays.
         self.in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
     }
 
@@ -107,8 +107,8 @@ impl Partitions {
         }
     }
 
-    /// Renames a directory that does not belong to the partition of that name as a stray. Strays are never deleted
-    /// (KIP-858).
+    /// Renames a directory as a stray, because it has the name of partition `tp` but does not belong to it. Stray
+    /// directories are never deleted (KIP-858).
     pub(super) fn mark_stray(&self, tp: &TopicPartition, dir: usize, reason: &str) -> Result<(), LogError> {
         self.rename_stray(tp, dir, reason, &mut UnsyncedRenames::default())?;
         sync_names(&self.dirs[dir])
@@ -126,8 +126,8 @@ impl Partitions {
         Ok(())
     }
 
-    /// Renames the directories that belong to no topic in the metadata as strays, at the end of startup. Strays are
-    /// never deleted (KIP-858).
+    /// At the end of startup, finds the directories that belong to no topic in the metadata and renames them as strays.
+    /// Stray directories are never deleted (KIP-858).
     pub fn rename_stray_dirs(&self) {
         self.has_missing_dirs.store(false, Ordering::Relaxed);
         let mut renamed = UnsyncedRenames::default();

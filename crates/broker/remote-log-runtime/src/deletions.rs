@@ -47,7 +47,8 @@ impl TieringWorker {
         state: SegmentState,
     ) -> Result<(), TieringError> {
         let (id, broker, event_time) = (segment.id, self.manager.context.node_id, self.manager.context.clock.wall());
-        // Kafka forgets the objects' location unless every record repeats it.
+        // Repeat the custom metadata in every update. It holds the location of the segment's objects, and Kafka forgets
+        // it if an update omits it.
         let custom_metadata = segment.custom_metadata.clone();
         self.write(tp, &[Event::SegmentUpdated { id, broker, event_time, custom_metadata, state }], None).await
     }
@@ -68,9 +69,9 @@ impl TieringWorker {
         Ok(())
     }
 
-    /// Deletes the remote segments of deleted topics once they can no longer be restored. The leader of the
-    /// corresponding metadata partition does this. It resumes after any failure or restart, because the metadata
-    /// records list what must be deleted.
+    /// Deletes the remote segments of deleted topics once the topics can no longer be restored.
+    /// Each topic partition is purged by the leader of its `__remote_log_metadata` partition. Purging resumes after a
+    /// failure or restart, because the metadata records list the segments that remain.
     pub(super) async fn purge_deleted_topics(&self) {
         let retention_ms =
             i64::try_from(self.config_u64("thalweg.remote.log.deleted.topic.retention.ms")).unwrap_or(i64::MAX);
@@ -98,7 +99,8 @@ impl TieringWorker {
         }
     }
 
-    /// Records when a topic's deletion was noticed. The retention of its remote segments starts then.
+    /// Records the time at which a topic's deletion was noticed. The retention period for the topic's remote segments
+    /// starts at that time.
     async fn mark_topic_deleted(&self, key: Key) -> Result<(), TieringError> {
         let tp = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, _)| Arc::clone(tp));
         let Some(tp) = tp else { return Ok(()) };
@@ -107,7 +109,8 @@ impl TieringWorker {
 
     /// Returns the partitions of deleted topics that still have remote segments, and when each deletion was recorded.
     fn deleted_partitions(&self) -> Vec<(Key, Option<Timestamp>)> {
-        // This node's cluster metadata may not yet include a topic whose first remote segments it already sees.
+        // Allow time for the cluster metadata to catch up. This node can see a new topic's first remote segments before
+        // it sees the topic, and must not mistake the topic for a deleted one.
         let settled_ms =
             2 * i64::try_from(self.config_u64("remote.log.manager.task.interval.ms")).unwrap_or(i64::MAX / 2);
         let (now, image) = (self.manager.context.clock.wall(), self.manager.context.image());
@@ -157,7 +160,8 @@ impl TieringWorker {
             let listed = self.remote_logs.store.list().await.map_err(|e| e.to_string())?;
             listed.into_iter().map(|(name, _)| name).collect()
         };
-        // A segment may move to a restored topic while the records are being read. Reading them twice finds it there.
+        // Read the metadata twice. A segment that is transferred to a restored topic during the first pass could be
+        // missed and look orphaned, but the second pass finds it under the new topic.
         for _ in 0..2 {
             if !names.is_empty() {
                 let inventory = self.read_segment_inventory().await.map_err(|error| error.to_string())?;

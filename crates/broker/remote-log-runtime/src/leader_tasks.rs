@@ -60,7 +60,7 @@ pub(super) struct TieringWorker {
 pub async fn run(manager: Arc<ReplicaManager>, remote_logs: Arc<RemoteLogManager>, cluster: LocalClusterAccess) {
     let interval = manager.context.config.get_i64("remote.log.manager.task.interval.ms");
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
-    // Most nodes with tiered storage enabled have no tiered topics at first.
+    // Wait until tiering is actually used. Most nodes that have tiered storage enabled start without any tiered topic.
     while !manager.partitions.all().iter().any(|partition| partition.is_tiered() || partition.should_delete_remote())
         && manager.context.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
     {
@@ -185,8 +185,8 @@ impl TieringWorker {
         self.execute(&tp, partition, &local, plan).await
     }
 
-    /// Restarts a log whose disk was replaced after the records in tiered storage. Apache Kafka 4.4 deletes all remote
-    /// segments in this case.
+    /// After a disk replacement, restarts the empty local log at the offset that follows the records in tiered storage.
+    /// Apache Kafka 4.4 instead deletes all remote segments in this situation.
     async fn restore_from_remote(&self, key: Key, partition: &Partition) -> Result<(), TieringError> {
         let is_undeleted = self.adopt_segments(key, partition).await?;
         let newest = {
@@ -296,7 +296,8 @@ impl TieringWorker {
         };
         self.write(tp, &[finished], self.unrecorded_definition(tp).as_deref()).await?;
         if !self.remote_logs.is_uploaded(tp, id) {
-            // The deletion is already recorded, so these objects would otherwise remain forever.
+            // Another node has already recorded this segment as deleted, so nothing else will remove the objects that
+            // were just uploaded. Delete them now.
             self.remote_logs.store.delete(tp, &copy).await.map_err(|e| e.to_string())?;
             return Err("another node abandoned this segment upload while it was in progress".into());
         }

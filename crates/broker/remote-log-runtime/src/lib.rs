@@ -1,10 +1,9 @@
-//! Tiered storage on a node (KIP-405): uploads closed segments of the partitions that it leads to an object store, and
+//! Tiered storage (KIP-405). A node uploads the closed segments of the partitions that it leads to an object store, and
 //! reads them back for consumers.
-//!
-//! The state is built by replaying `__remote_log_metadata`, which each node reads for the partitions that it hosts. The
-//! `remote_log` crate decides what is uploaded and deleted, and the leader acts on a decision only after reading its
-//! record back. Uploads and reads each have their own thread, so neither waits for the other and no event loop waits
-//! for the store.
+//! Each node builds its state by replaying `__remote_log_metadata` for the partitions that it hosts. The `remote_log`
+//! crate decides what to upload and delete. The leader first writes each decision to the metadata topic, and acts on it
+//! only after reading that record back.
+//! Uploads and reads run on separate threads, so they do not wait for each other and no event loop waits for the store.
 
 mod deletions;
 mod error;
@@ -56,11 +55,13 @@ pub struct RemoteLogManager {
 #[derive(Default)]
 struct RemoteMetadataCache {
     logs: BTreeMap<Key, (Arc<TopicIdPartition>, RemoteLog)>,
-    /// The [`RemoteLog::deleted_end`] of each partition. It outlives the entry in `logs`.
+    /// The [`RemoteLog::deleted_end`] of each partition. It is kept even after the partition's entry in `logs` has been
+    /// removed.
     deleted_end_offsets: BTreeMap<Key, Offset>,
     /// The topic definitions from the metadata records.
     topic_definitions: BTreeMap<Key, Box<str>>,
-    /// The metadata partitions that have been read up to their initial end offset.
+    /// The metadata partitions that are fully loaded, meaning that they have been read up to the end offset they had
+    /// when reading started.
     complete: BTreeSet<i32>,
     /// The partition count of the metadata topic; 0 until it is known.
     partitions: i32,

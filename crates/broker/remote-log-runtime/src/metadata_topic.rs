@@ -27,8 +27,8 @@ const READ_BACK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The writer for the metadata topic.
 pub(super) struct MetadataTopic {
     client: Client,
-    /// The producer. `None` before the first record and after an error, because a producer that does not know a
-    /// record's outcome accepts no more.
+    /// The producer, created on first use. It is discarded after an error, because a producer that does not know
+    /// whether a record was written rejects all further records.
     producer: RefCell<Option<Rc<Producer>>>,
     partitions: i32,
 }
@@ -133,7 +133,8 @@ pub(super) async fn consume_metadata(
 ) {
     remote_logs.metadata_cache.lock().partitions = count;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
-    // Each partition's end offset when reading started, kept until that offset is reached.
+    // The end offset that each metadata partition had when reading started. An entry is removed once that offset has
+    // been reached.
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     loop {
         if let Err(error) = assign(&manager, &remote_logs, &client, &mut consumer, count, &mut ends).await {
@@ -152,7 +153,8 @@ pub(super) async fn consume_metadata(
             }
             Err(_nothing_new) => {}
         }
-        // Use the applied offset: the consumer's own position is ahead of the records it has returned.
+        // Compare with the offsets that have been applied. The consumer's own position can be ahead of the records that
+        // it has returned so far.
         let read_to = remote_logs.consumed_offsets.borrow().clone();
         let is_reached = |index: &i32, end: &mut i64| read_to.get(index).is_some_and(|at| at.0 >= *end);
         let reached: Vec<i32> = ends.extract_if(.., is_reached).map(|(index, _)| index).collect();
@@ -165,8 +167,9 @@ pub(super) async fn consume_metadata(
     }
 }
 
-/// Starts reading the partitions that are needed and not yet assigned. A partition that is no longer needed stays
-/// assigned: it costs little, and would otherwise have to be reread from the beginning.
+/// Assigns the consumer every metadata partition that this node needs and is not reading yet.
+/// Partitions that are no longer needed stay assigned. Keeping one costs little, and if it were needed again it would
+/// have to be reread from the beginning.
 async fn assign(
     manager: &ReplicaManager,
     remote_logs: &RemoteLogManager,
@@ -179,12 +182,14 @@ async fn assign(
     let of_tiered = all.iter().filter(|(_, partition)| partition.is_tiered() || partition.should_delete_remote());
     let mut needed: BTreeSet<i32> =
         of_tiered.map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count)).collect();
-    // A restored topic starts with the remote segments of the deleted one.
+    // A restored topic adopts the remote segments of a deleted topic, so the deleted topic's metadata partitions are
+    // needed too.
     let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.is_awaiting_remote_state());
     let origins =
         coming_back.filter_map(|((_, index), partition)| Some((partition.restore_source()?.topic_id, *index)));
     needed.extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
-    // The leader of a metadata partition is responsible for the remote segments of its deleted topics.
+    // Also read the metadata partitions that this node leads, because their leader must purge the remote segments of
+    // deleted topics.
     let of_metadata =
         all.iter().filter(|(_, partition)| *partition.tp.topic == *METADATA_TOPIC && partition.is_leader());
     needed.extend(of_metadata.map(|((_, index), _)| *index));

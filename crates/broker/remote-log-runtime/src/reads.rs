@@ -16,10 +16,11 @@ use types::{ApiError, ErrorCode, Monotonic, Offset, Timestamp};
 
 /// How long a read waits for the remote log metadata to load.
 const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum delay of an error response.
+/// The maximum time by which the response to a failed remote read is delayed. The delay keeps clients from retrying in
+/// a tight loop.
 const MAX_ERROR_DELAY: Duration = Duration::from_secs(1);
 const READ_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
-/// The burst allowance of the read rate limit after an idle period, as time at the full rate.
+/// How much unused quota the remote read rate limiter saves up while idle, expressed as time at the full rate.
 const QUOTA_BURST_WINDOW: Duration = Duration::from_millis(50);
 
 /// A consumer's request for records that exist only in tiered storage.
@@ -45,8 +46,8 @@ pub struct TieredRecords {
     pub aborted: Option<Vec<TxnEntry>>,
 }
 
-/// Remote records as part of a response. The connection sends them directly from the cache, because copying them for
-/// each client would take as long as fetching them.
+/// Records from tiered storage that are part of a response. The connection sends them directly from the cache, because
+/// copying them for each client would take as long as fetching them from the store.
 #[derive(Debug)]
 struct CachedRemoteRecords(Records);
 
@@ -75,9 +76,8 @@ fn storage_error(error: &RemoteStorageError) -> ApiError {
     ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read from tiered storage: {error}"))
 }
 
-/// Starts a remote read. The read continues even if nothing waits for it anymore, and its result then stays in the
-/// cache.
-///
+/// Starts a remote read. The read continues even if the request stops waiting for it, and its result then stays in the
+/// cache for the next fetch.
 /// Reads are limited by `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). A read that would be throttled for
 /// most of [`wait_max`] returns no records, so that the quota is not spent on responses that arrive too late.
 pub fn start_read(
@@ -172,7 +172,8 @@ impl RemoteLogManager {
         waited.map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))
     }
 
-    /// Returns the remote segment that contains `offset`, and the later ones, which may hold transaction markers.
+    /// Returns the remote segment that contains `offset`, followed by all later remote segments. The later ones are
+    /// needed because they may contain the markers of transactions that start in the first.
     fn segments_from(&self, key: Key, partition: &Partition, offset: Offset) -> Vec<RemoteSegmentRef> {
         let (epochs, _) = partition.epoch_history();
         let known = self.metadata_cache.lock();
@@ -197,8 +198,9 @@ impl RemoteLogManager {
         Ok(TieredRecords { records, aborted })
     }
 
-    /// Returns the aborted transactions that overlap the first segment from `offset` on. Each is indexed where its
-    /// marker is, which may be in a later remote segment or only in the local log.
+    /// Returns the aborted transactions that overlap the part of the first segment in `copies` that starts at `offset`.
+    /// An aborted transaction is listed in the index of the segment that contains its abort marker. That may be a later
+    /// remote segment or a segment that exists only locally.
     async fn aborted(
         &self,
         partition: &Partition,
@@ -215,7 +217,7 @@ impl RemoteLogManager {
         let local_aborted = partition.local_aborted(offset, upper);
         let local_aborted =
             local_aborted.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))?;
-        // A segment may be both local and remote.
+        // A segment may exist both locally and remotely, so duplicates are removed below.
         found.extend(local_aborted);
         found.sort_unstable_by_key(|entry| (entry.last_offset, entry.producer_id));
         found.dedup();

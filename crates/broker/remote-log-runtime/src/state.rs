@@ -1,4 +1,5 @@
-//! A log's state at the end of a remote segment. A replica that has none of the earlier records starts from there.
+//! Reads the leader epochs and producer state stored with a remote segment. A replica that has none of the records up
+//! to the end of that segment uses this state to start its log there.
 
 use super::{Key, RemoteLogManager};
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Uuid};
 
-/// The state that a log derives from the records before its end.
+/// The leader epoch history and producer state of a log as of the end of a remote segment.
 pub struct DerivedLogState {
     /// The contents of `leader-epoch-checkpoint`.
     pub epochs: Bytes,
@@ -59,7 +60,8 @@ impl RemoteLogManager {
         })?
     }
 
-    /// Returns the start offset of a log with these epochs whose records before `end` are all in tiered storage.
+    /// Returns the log start offset for a replica whose records before `end` exist only in tiered storage. `epochs` is
+    /// the replica's leader epoch checkpoint, which determines the remote segments that belong to its log.
     pub(super) fn remote_log_start(&self, key: Key, end: Offset, epochs: &[u8]) -> Offset {
         let history = parse_epoch_checkpoint(epochs);
         let known = self.metadata_cache.lock();

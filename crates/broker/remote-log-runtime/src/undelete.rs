@@ -1,10 +1,10 @@
-//! Restoring deleted topics from tiered storage.
-//!
-//! A deleted topic's remote segments are retained for `thalweg.remote.log.deleted.topic.retention.ms`, and metadata records hold
-//! its definition. The restored topic is a new one that names the old one in its configs. Each of its partitions is
-//! offline until its leader has adopted the old segments. They are first recorded under the new topic, which keeps
-//! using the same objects, and then removed from the old one. If a node crashes between the two steps, a segment
-//! belongs to both topics until the next leader completes the transfer.
+//! Restores deleted topics from tiered storage.
+//! A deleted topic's remote segments are retained for `thalweg.remote.log.deleted.topic.retention.ms`, and the remote
+//! log metadata keeps the topic's definition. A restored topic is a new topic whose configs name the deleted one.
+//! Each partition of the restored topic stays offline until its leader has adopted the old segments. The leader first
+//! records each segment under the new topic, reusing the same objects, and then removes the segment from the old topic.
+//! If the leader crashes between the two steps, the segment belongs to both topics until the next leader completes the
+//! transfer.
 
 use super::Key;
 use super::leader_tasks::TieringWorker;
@@ -17,7 +17,8 @@ use remote_log::{DeletionState, Event, RemoteSegment, SegmentState, TopicDefinit
 const TOPIC: i8 = 2;
 
 impl TieringWorker {
-    /// Adopts the remote segments of the deleted topic that this one restores. Returns false if it restores none.
+    /// Transfers the remote segments of a deleted topic to this partition, if the partition's topic is a restore of
+    /// that topic. Returns false if the topic is not a restore.
     pub(super) async fn adopt_segments(&self, key: Key, partition: &Partition) -> Result<bool, TieringError> {
         let Some(origin) = partition.restore_source() else { return Ok(false) };
         let from = (origin.topic_id, key.1);
@@ -40,8 +41,8 @@ impl TieringWorker {
             };
             if !self.remote_logs.is_uploaded(&new, copy.id) {
                 if copy.state != SegmentState::CopyFinished {
-                    // A partial upload, which may still be in progress, or a segment whose deletion had started. It is
-                    // deleted with the rest of the old topic.
+                    // Skip a segment whose upload has not finished or whose deletion has started. It is deleted later
+                    // along with the rest of the old topic.
                     continue;
                 }
                 let segment_ref = custom_metadata_referencing(&old, &copy);
@@ -76,7 +77,8 @@ impl TieringWorker {
         let configs = image.configs(TOPIC, topic.name()).filter(|(name, _)| *name != RestoreSource::CONFIG);
         let now = TopicDefinition {
             partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
-            // Replicas that are being added do not count twice.
+            // Exclude replicas that a reassignment is adding, so that the reassignment does not inflate the replication
+            // factor.
             replicas: i16::try_from(first.replicas.len() - first.adding.len()).unwrap_or(i16::MAX),
             configs: configs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         };
@@ -92,7 +94,8 @@ impl TieringWorker {
             known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.latest_segment().cloned())
         };
         let Some((newest, definition)) = newest.zip(self.unrecorded_definition(tp)) else { return Ok(()) };
-        // Write the same state again, which Kafka treats as a retry.
+        // Attach the definition to an update that repeats the newest segment's current state. Kafka treats such an
+        // update as a harmless retry.
         let RemoteSegment { id, broker, updated_at: event_time, custom_metadata, state, .. } = newest;
         self.write(tp, &[Event::SegmentUpdated { id, broker, event_time, custom_metadata, state }], Some(&definition))
             .await

@@ -23,7 +23,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 type PendingIsrChanges = BTreeMap<Key, (Arc<Partition>, IsrProposal)>;
 
-/// The ISR changes waiting to be sent. There is at most one per partition, because the next depends on its outcome.
+/// The ISR changes waiting to be sent to the controller. There is at most one per partition, because a partition's next
+/// change depends on the outcome of the previous one.
 #[derive(Default)]
 pub struct AlterPartitionQueue {
     proposals: Mutex<PendingIsrChanges>,
@@ -108,8 +109,9 @@ fn request(deps: &Dependencies, proposals: &PendingIsrChanges) -> AlterPartition
     }
 }
 
-/// Handles an AlterPartition response. An accepted change arrives through the metadata, as does the newer state that
-/// made a proposal stale. A proposal rejected for its content leaves the ISR unchanged.
+/// Handles an AlterPartition response.
+/// Only proposals rejected for their content need action here, and they leave the ISR unchanged. If a proposal was
+/// accepted, or was rejected as stale, the partition's new state arrives through a metadata update.
 fn handle_response(proposals: &PendingIsrChanges, response: &AlterPartitionResponse) {
     for topic in &response.topics {
         for result in &topic.partitions {

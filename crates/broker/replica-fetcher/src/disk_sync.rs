@@ -1,8 +1,8 @@
 //! How replica fetchers wait for their records to reach the disk.
-//!
-//! A fetcher is idle while it waits, so it saves two thread switches by performing the sync itself. However, all
-//! fetchers share one thread. So it leaves the sync to the committer when other fetchers are busy too, or when the node
-//! has a second log directory, which a hanging disk must not block.
+//! A fetcher has nothing else to do while it waits, so it normally performs the sync itself and saves two thread
+//! switches. However, all fetchers share one thread, which the sync blocks. A fetcher therefore leaves the sync to the
+//! committer if other fetchers are busy. It also does so if the node has several log directories, so that one hanging
+//! disk cannot block replication to the others.
 
 use crate::Dependencies;
 use log_dirs::Committer;
@@ -16,10 +16,11 @@ use types::NodeId;
 
 /// How long the fetcher waits for a commit before checking again whether the disk has failed.
 const COMMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A follower that is catching up waits for its disk after this many bytes. Each wait leaves the network idle.
+/// The number of bytes that a catching-up follower may append before it must wait for them to be synced. The limit is
+/// high because the network is idle during each wait.
 const MAX_UNSYNCED_BYTES: usize = 12 << 20;
-/// The lower limit that applies while requests wait for a commit on this node, which cannot start until the follower's
-/// has finished.
+/// Replaces `MAX_UNSYNCED_BYTES` while requests on this node are waiting for a commit. It is lower because their commit
+/// cannot start until the follower's sync has finished.
 const MAX_UNSYNCED_BYTES_UNDER_LOAD: usize = 3 << 20;
 
 /// Which threads may sync replicated records.
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn catching_up_follower_waits_for_disk_sooner_if_requests_wait() {
+    fn catching_up_follower_has_lower_unsynced_limit_while_requests_wait_for_commit() {
         let committer = Committer::new(Arc::new(ManualClock::default()));
         let waits = || [3, 4, 13].map(|mebibytes| exceeds_unsynced_limit(mebibytes << 20, [&committer].into_iter()));
         committer.enqueue_background(Arc::new(NoopCommitHooks));

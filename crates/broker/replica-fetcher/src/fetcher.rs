@@ -1,12 +1,12 @@
 //! Replica fetcher: replicates partitions from one leader, one Fetch at a time, using an incremental fetch session.
-//!
 //! With fsync durability, a follower fetches from the end of what is on its disk, so the leader can treat the fetch
-//! offset as an acknowledgement. Each iteration therefore ends with one commit of everything it fetched. A follower
-//! that is catching up commits in the background and waits only when [`disk_sync::exceeds_unsynced_limit`] requires it. Without
-//! that bound, its log directory's group commits would keep growing as long as the network is faster than the disk.
-//!
-//! A fetch may wait at the leader for `replica.fetch.wait.max.ms`. If another partition needs fetching in the meantime,
-//! the fetcher ends the wait with a nudge, an empty Fetch (`crates/broker/apis/src/api/records/fetch/followers.rs`).
+//! offset as an acknowledgement. Each iteration therefore ends by committing everything that it fetched.
+//! A follower that is catching up commits in the background instead, and waits for the disk only when
+//! [`disk_sync::exceeds_unsynced_limit`] requires it. Without that limit, the log directory's group commits would keep
+//! growing whenever the network is faster than the disk.
+//! A fetch may wait at the leader for up to `replica.fetch.wait.max.ms`. If another partition needs fetching in the
+//! meantime, the fetcher sends an empty Fetch, called a nudge, which makes the leader respond immediately. See
+//! `crates/broker/apis/src/api/records/fetch/followers.rs`.
 
 mod truncate;
 
@@ -34,10 +34,11 @@ const FETCH_VERSION: i16 = 18;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The backoff after an error from the leader. Most errors clear with the next metadata change.
 const MAX_BACKOFF: Duration = Duration::from_millis(50);
-/// The backoff after a partition's first error, which doubles up to [`MAX_BACKOFF`]. A new leader learns of its election a
-/// few milliseconds before or after its followers.
+/// The backoff after a partition's first fetch error. It doubles with each error, up to [`MAX_BACKOFF`]. It starts
+/// short because a new leader learns of its election within a few milliseconds of its followers.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(4);
-/// The maximum pause of a throttled partition before rechecking, since the throttle may be lifted.
+/// The maximum time that a throttled partition is paused before the throttle is checked again. The limit lets fetching
+/// resume promptly if the throttle is removed.
 const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
 
 /// Pending changes to the set of partitions fetched from one leader.
@@ -86,8 +87,8 @@ struct PartitionFetchState {
 
 /// A partition's result in a fetch response that requires follow-up.
 enum FetchOutcome {
-    /// Records were appended. `contains_log_start` is set if the log start offset is inside their first batch, which only the
-    /// checkpoint can record across a crash.
+    /// Records were appended. `contains_log_start` is set if the log start offset is in the middle of the first batch.
+    /// That offset must then be checkpointed, because it cannot be recovered from the log after a crash.
     Appended {
         bytes: usize,
         contains_log_start: bool,
@@ -96,7 +97,8 @@ enum FetchOutcome {
     LogStartAdvanced,
     /// The log diverges from the leader's. Holds the latest epoch that both may have and its end offset on the leader.
     Diverged(LeaderEpoch, Offset),
-    /// The log would continue at the leader's log start offset, after records that the leader can no longer validate.
+    /// The local log has records below the leader's log start offset (the value held) that may never have been
+    /// committed. The leader cannot verify them, because it has deleted that part of its log.
     UnverifiablePrefix(Offset),
     /// The fetch offset is out of the leader's range.
     OutOfRange,
@@ -172,8 +174,9 @@ impl Fetcher {
         }
     }
 
-    /// Waits until each partition can be fetched from its log end offset, which usually means that it is fully on disk.
-    /// The unsynced records may come from the last fetch, from another fetcher, or from when this node was the leader.
+    /// Waits until each partition can be fetched from its log end offset, which usually requires its whole log to be on
+    /// disk. Unsynced records may come from the last fetch, from another fetcher, or from a time when this node was the
+    /// leader.
     async fn wait_for_commits(&self) {
         let partitions =
             self.changed.iter().filter_map(|key| self.partitions.get(key)).map(|followed| &followed.partition);
@@ -434,7 +437,8 @@ impl Fetcher {
         if !starts.is_empty() {
             self.wait_for_commits().await;
         }
-        // The next fetch reports this log's start offset to the leader, which DeleteRecords waits for.
+        // Checkpoint the new log start offsets before the next fetch. That fetch reports them to the leader, where a
+        // DeleteRecords request may be waiting for them.
         for dir in starts {
             let _checkpoint_result = self.deps.manager.log_dirs[dir].flusher.request_log_start_checkpoint().await;
         }

@@ -88,7 +88,8 @@ impl Replicas {
     /// Assigns a partition to the fetcher for `leader`, or stops fetching it if `None`.
     fn assign(&self, key: Key, leader: Option<NodeId>, partition: impl FnOnce() -> Option<Arc<Partition>>) {
         let mut copied = self.leader_by_partition.lock();
-        // Most partitions of most nodes have one replica.
+        // Fast path: the partition is not being fetched and does not need to be. This is the common case, because most
+        // partitions have only one replica.
         if leader.is_none() && !copied.contains_key(&key) {
             return;
         }

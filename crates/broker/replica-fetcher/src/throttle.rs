@@ -33,7 +33,8 @@ impl ReplicationRole {
     }
 }
 
-/// One side's quota in bytes per second, and its recent rate.
+/// The replication quota for either the leader or the follower role, in bytes per second, and the recently measured
+/// rate.
 #[derive(Default)]
 struct Limit {
     quota: Option<f64>,

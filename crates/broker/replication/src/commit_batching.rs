@@ -1,35 +1,37 @@
 //! Group commit for one partition: the leader batches the requests of busy producers into one round.
-//!
-//! A round is one fetch by each follower and, with fsync durability, one sync on each replica. If a round starts with
-//! the first of a producer's five requests, the other four wait for it and then for their own round, and the two groups
-//! never merge again. Each request then takes two rounds instead of one.
-//!
-//! So after a commit, the leader delays new records until as many requests are waiting as before the commit. This pays
-//! off only if they arrive within about two rounds. If they do not (a miss), the leader pauses batching for a number of
-//! rounds that grows with each miss. The delay changes when a round starts, never what a commit requires.
-//!
-//! A producer with a deep pipeline needs more than two rounds to refill it. It is recognized by a commit that completes
-//! many requests while hardly any new ones have arrived, and gets a longer delay. If it misses and then has exactly as
-//! many requests in flight again, it was only late, and batching continues without a pause.
+//! A *round* is one fetch by each follower and, with fsync durability, one sync on each replica. Suppose that a
+//! producer has five requests in flight, and a round starts as soon as the first arrives. The other four wait for that
+//! round and then for their own, and the two groups never merge again. Each request then takes two rounds instead of
+//! one.
+//! To prevent this, the leader delays the next round after a commit, until as many requests are waiting as before the
+//! commit. The delay pays off only if the requests arrive within about two rounds (a *hit*). If they do not (a *miss*),
+//! the leader pauses batching for a number of rounds that grows with each miss. The delay changes only when a round
+//! starts, never what a commit requires.
+//! A producer with a *deep pipeline* has so many requests in flight that it needs more than two rounds to send them all
+//! again. The leader recognizes such a producer when a commit completes many requests while hardly any new ones have
+//! arrived, and uses a longer delay. If the producer misses but then reaches exactly the same number of in-flight
+//! requests, it was only late, and batching continues without a pause.
 
 use std::time::Duration;
 use types::Monotonic;
 
-/// The maximum delay, in rounds. One round after such a delay is about as fast as two rounds that overlap with the
-/// arrival of their requests, and needs half the syncs.
+/// The maximum batching delay, as a multiple of the duration of one replication round. A delay this long followed by
+/// one round takes about as long as running two rounds while the requests arrive, and needs half as many syncs.
 const MAX_DELAY_ROUNDS: u32 = 2;
 /// The maximum delay for a deep pipeline, in rounds.
 const DEEP_PIPELINE_DELAY_ROUNDS: u32 = 8;
-/// A pipeline is deep if a commit completes at least `DEEP_PIPELINE_RATIO * (left + 1)` requests, where `left` are
-/// still waiting. A producer that does not wait for responses reaches a factor of about [`MAX_DELAY_ROUNDS`].
+/// The threshold for treating a producer's pipeline as deep. A commit must complete at least
+/// `DEEP_PIPELINE_RATIO * (left + 1)` requests, where `left` is the number of requests still waiting afterward.
+/// For comparison, a producer that sends without waiting for responses reaches a ratio of only about
+/// [`MAX_DELAY_ROUNDS`].
 const DEEP_PIPELINE_RATIO: usize = 12;
-/// A pipeline no longer counts as deep after this many paused rounds in which it has not reached its depth. The count
-/// resets whenever it does.
+/// How many rounds a producer's pipeline still counts as deep while batching is paused. The count resets whenever the
+/// producer reaches its previous number of in-flight requests again.
 const DEEP_PIPELINE_GRACE_ROUNDS: u8 = 3;
 /// The maximum delay, however long a round takes.
 const MAX_DELAY: Duration = Duration::from_millis(5);
-/// A miss multiplies the pause by this factor and a hit halves it, so batching continues while three in four delays are
-/// hits.
+/// The factor by which the pause in batching grows after a delay expires without enough requests (a miss). A successful
+/// delay halves the pause, so batching continues as long as three out of four delays succeed.
 const BACKOFF_MULTIPLIER: u32 = 8;
 /// The longest pause, in rounds.
 const MAX_BACKOFF_ROUNDS: u32 = 2_048;
@@ -40,12 +42,13 @@ pub struct CommitBatchingPolicy {
     /// When the current round started.
     round_start: Monotonic,
     delay: Option<BatchingDelay>,
-    /// The remaining rounds without batching. The next field is the pause after the next miss.
+    /// The number of rounds left until batching resumes.
     backoff_rounds_left: u32,
     next_backoff_rounds: u32,
     /// The number of in-flight requests of the last deep pipeline.
     pipeline_depth: Option<usize>,
-    /// The pipeline's remaining [`DEEP_PIPELINE_GRACE_ROUNDS`]. It counts as deep while there are any.
+    /// How many of the [`DEEP_PIPELINE_GRACE_ROUNDS`] remain. The producer's pipeline counts as deep while this is
+    /// greater than zero.
     grace_rounds_left: u8,
 }
 
@@ -74,16 +77,18 @@ impl CommitBatchingPolicy {
         self.round_start = now;
     }
 
-    /// Records a commit that completed requests. `waited` requests were waiting before it, and `left` of them still
-    /// are. If a delay starts, returns its deadline, at which [`CommitBatchingPolicy::try_end_delay`] must be called.
+    /// Records a commit that completed at least one request. `waited` is the number of requests that were waiting
+    /// before the commit, and `left` is the number still waiting.
+    /// If this starts a batching delay, returns its deadline. The caller must call
+    /// [`CommitBatchingPolicy::try_end_delay`] at that time.
     pub fn on_commit(&mut self, now: Monotonic, waited: usize, left: usize) -> Option<Monotonic> {
         if self.delay.is_some() {
             return None;
         }
         let round = now.since(std::mem::replace(&mut self.round_start, now));
         if self.pipeline_depth == Some(waited) {
-            // Once a pipeline no longer counts as deep, a single match may be a coincidence, so only a second one ends
-            // the pause.
+            // The number of waiting requests matches the last known pipeline depth. After the grace rounds have run
+            // out, one match may be a coincidence, so batching resumes only on the second match.
             if self.grace_rounds_left > 0 {
                 (self.backoff_rounds_left, self.next_backoff_rounds) = (0, 1);
             }
@@ -112,7 +117,8 @@ impl CommitBatchingPolicy {
             self.next_backoff_rounds = (self.next_backoff_rounds / 2).max(1);
         } else {
             self.backoff_rounds_left = self.next_backoff_rounds;
-            // A delay during which no request arrived cost nothing.
+            // Lengthen the next pause only if the failed delay held back a request. If no request arrived, the delay
+            // cost nothing.
             self.next_backoff_rounds =
                 MAX_BACKOFF_ROUNDS.min(self.next_backoff_rounds * if waiting == 0 { 1 } else { BACKOFF_MULTIPLIER });
         }

@@ -1,8 +1,7 @@
-//! Fetch sessions (KIP-227): a consumer lists its partitions once and then only the changes, and the broker responds
-//! only with the partitions that changed.
-//!
-//! The number of sessions and their total number of partitions are bounded. A session used within the last two minutes
-//! is never evicted for another; a client for which there is no room sends full fetches.
+//! Fetch sessions (KIP-227). A client lists all of its partitions in the first Fetch, and only changes in later ones.
+//! The broker responds only with the partitions that have changed.
+//! Both the number of sessions and their total number of partitions are limited. A session used within the last two
+//! minutes is never evicted. If there is no room for a new session, the client has to send full fetches.
 
 mod active_partitions;
 
@@ -12,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
-/// The epoch of a request that wants no session, or closes the one that it names.
+/// The session epoch with which a client fetches without a session. If the request has a session ID, that session is
+/// closed.
 const FINAL_EPOCH: i32 = -1;
 /// The maximum number of partitions in all sessions together, at about 200 bytes each (S48). Kafka limits only the
 /// number of sessions.
@@ -23,9 +23,9 @@ const EVICTION_AGE_MS: i64 = 120_000;
 /// A topic as identified in a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SessionTopic {
-    /// Before version 13.
+    /// A topic name, used by Fetch versions before 13.
     Name(Arc<str>),
-    /// Since version 13 (KIP-516).
+    /// A topic ID, used by Fetch version 13 and later (KIP-516).
     Id(Uuid),
 }
 
@@ -65,11 +65,11 @@ pub struct SessionRequest {
 /// The kind of response that a Fetch gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchKind {
-    /// All partitions, and no session is kept.
+    /// The response includes all partitions, and no session is created.
     Sessionless,
-    /// All partitions, and a session is created with this ID.
+    /// The response includes all partitions, and a new session with this ID is created.
     Full(i32),
-    /// The partitions that changed, in this session.
+    /// The response includes only the partitions that changed in the session with this ID.
     Incremental(i32),
 }
 
@@ -93,7 +93,8 @@ pub struct Fetched {
     pub log_start: i64,
     /// Whether the partition has records, an error or anything else that must be sent.
     pub must_respond: bool,
-    /// Whether the reader cannot use this partition's response, in which case it is sent again in the next one.
+    /// Whether the client cannot use the offsets in this partition's response, for example because of an error. The
+    /// partition is then included in the next response too.
     pub failed: bool,
 }
 
@@ -118,7 +119,8 @@ struct Session {
     index: BTreeMap<PartitionKey, usize>,
     /// The position at which the next response starts, so that busy partitions do not starve others.
     start: usize,
-    /// The active partitions; `None` while no partition is idle, as in consumer sessions.
+    /// The partitions that are not idle and must be read by each fetch. `None` means that no partition is idle, which
+    /// is always the case in consumer sessions.
     active: Option<ActivePartitions>,
 }
 
@@ -133,7 +135,8 @@ impl Session {
             }
         };
         let cached = &mut self.partitions[at];
-        // A follower discards a response if the epoch has changed in the meantime, so send it everything again.
+        // If the partition's leader epoch has changed, send its offsets again. A follower discards a response that
+        // arrives after an epoch change, so it may have missed them.
         if cached.request.current_leader_epoch != request.current_leader_epoch {
             (cached.high_watermark, cached.log_start) = (-1, -1);
         }
@@ -152,7 +155,7 @@ impl Session {
         let keys: BTreeSet<&PartitionKey> = keys.iter().collect();
         self.partitions.retain(|cached| !keys.contains(&cached.key));
         self.index = self.partitions.iter().enumerate().map(|(at, cached)| (cached.key.clone(), at)).collect();
-        // Positions have changed.
+        // Removing partitions shifts the positions of the remaining ones, so reset all state that refers to positions.
         (self.start, self.active) = (0, None);
     }
 
@@ -227,10 +230,12 @@ impl FetchSessions {
         }
         let before = session.partitions.len();
         session.remove_partitions(&request.forgotten);
-        // Count the new partitions exactly only if they might not fit.
+        // Counting which requested partitions are new takes time, so do it only if the request might exceed the
+        // remaining capacity.
         let remaining = self.max_partitions - (self.cached_partitions - before) - session.partitions.len();
         if request.partitions.len() > remaining && session.count_new(&request.partitions) > remaining {
-            // No room for the added partitions. The client starts over and then learns that it gets no session.
+            // There is no room for the added partitions, so close the session. The client then sends a full fetch,
+            // which is served without a session.
             self.remove(request.session_id, before);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -280,8 +285,9 @@ impl FetchSessions {
         Some(id)
     }
 
-    /// Marks partitions idle, which excludes them from the session's fetches until they are woken or listed in a
-    /// request. Each becomes active again after one to two `period`s. The first call for a session sets that period.
+    /// Marks partitions as idle, so that the session's fetches skip them until they are woken or listed in a request.
+    /// An idle partition also becomes active again on its own after one to two times `period`. Only the first call for
+    /// a session sets `period`.
     pub fn mark_idle<'k>(
         &mut self,
         id: i32,

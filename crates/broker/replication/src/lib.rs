@@ -1,7 +1,6 @@
 //! The replication state of a partition, and the fetch sessions of consumers and followers.
-//!
-//! This crate does no I/O. Log end offsets and epochs go in; the high watermark and errors come out. It deals in
-//! offsets, not logs.
+//! This crate does no I/O and never reads a log. It takes log end offsets and leader epochs as input, and computes the
+//! high watermark and the errors to return.
 
 mod commit_batching;
 mod fetch_sessions;

@@ -50,7 +50,8 @@ pub struct LeaderAndIsr {
     pub isr: Vec<NodeId>,
 }
 
-/// A follower, identified by node ID and broker epoch, because it may have lost data in a restart (KIP-903).
+/// A follower, identified by node ID and broker epoch. The epoch is included because a follower may lose data in a
+/// restart, so progress from an earlier epoch cannot be trusted (KIP-903).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Follower {
     /// The node.
@@ -75,8 +76,8 @@ pub struct IsrProposal {
 pub struct DisabledSafetyChecks {
     /// Disables the rule that pending ISR additions count for the high watermark.
     pub skip_pending_isr_members: types::NegativeControl,
-    /// Disables the rule that a follower joins the ISR only with all committed records and all records from before the
-    /// leader's epoch.
+    /// Disables the rule that a follower may join the ISR only after it has replicated all committed records and all
+    /// records written before the current leader epoch.
     pub skip_catch_up_before_join: types::NegativeControl,
     /// Disables the rule that only durable records count with fsync durability.
     pub skip_durable_high_watermark: types::NegativeControl,
@@ -91,7 +92,7 @@ struct FollowerProgress {
     end: Offset,
     /// The follower's log start offset.
     log_start: Offset,
-    /// The last time the follower had everything that the leader had at that time.
+    /// The most recent time at which the follower was caught up with the leader's log end offset.
     last_caught_up: Monotonic,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
     last_fetch: (Offset, Monotonic),
@@ -130,8 +131,8 @@ pub struct Replica {
     leader: NodeId,
     leader_epoch: LeaderEpoch,
     partition_epoch: i32,
-    /// `min.insync.replicas`. With a smaller ISR nothing more is committed. Capped at the replication factor when
-    /// applied.
+    /// The value of `min.insync.replicas`. While the ISR is smaller than this, the high watermark does not advance. The
+    /// value is capped at the replication factor when it is used.
     isr_min: u32,
     fsync: bool,
     disabled_checks: DisabledSafetyChecks,
@@ -194,7 +195,8 @@ impl Replica {
             others.progress.retain(|progress| decision.replicas.contains(&progress.node));
             for node in decision.replicas.iter().copied().filter(|node| *node != self.node) {
                 if !others.progress.iter().any(|progress| progress.node == node) {
-                    // Each follower gets the full lag time to catch up.
+                    // Treat each follower as caught up now, so that it has the full `replica.lag.time.max.ms` before it
+                    // can be removed from the ISR.
                     let (end, last_fetch) = (Offset::ZERO, (log_end, now));
                     let broker_epoch = BrokerEpoch::NONE;
                     let log_start = Offset::ZERO;
@@ -323,8 +325,9 @@ impl Replica {
         self.peers.as_ref().map_or(1, |others| others.isr.len())
     }
 
-    /// Returns the replicas that the high watermark waits for. The result is empty on a follower, under min ISR, and
-    /// with a single replica.
+    /// Returns the replicas that must have a record before the high watermark can pass it: the ISR plus pending
+    /// additions. Returns an empty list if this node is not the leader, if the ISR is below its minimum size, or if the
+    /// partition has only one replica.
     #[must_use]
     pub fn maximal_isr(&self) -> Vec<NodeId> {
         let others = self.peers.iter().filter(|_| self.is_leader() && self.isr_size() >= self.effective_min_isr());
@@ -404,16 +407,18 @@ impl Replica {
         std::mem::replace(&mut progress.log_start, log_start) != log_start
     }
 
-    /// Records this log's start offset. A follower cannot join the ISR until it has deleted as much.
+    /// Records this log's start offset. A follower cannot join the ISR until its own log start offset is at least as
+    /// high.
     pub fn on_log_start(&mut self, log_start: Offset) {
         if let Some(others) = &mut self.peers {
             others.log_start = log_start;
         }
     }
 
-    /// Returns the lowest log start offset among this leader's (`own_start`) and those of the replicas that may lead
-    /// next: the ISR and its pending additions (KIP-107). Returns `None` under min ISR, when other replicas may be
-    /// elected (KIP-966).
+    /// Returns the low watermark (KIP-107): the lowest log start offset among this leader (`own_start`), the ISR and
+    /// pending ISR additions. These are the replicas that could be elected next.
+    /// Returns `None` if the ISR is below its minimum size, because replicas outside the ISR could then be elected too
+    /// (KIP-966).
     #[must_use]
     pub fn low_watermark(&self, own_start: Offset) -> Option<Offset> {
         let Some(others) = &self.peers else { return Some(own_start) };
@@ -436,8 +441,8 @@ impl Replica {
             })
     }
 
-    /// Returns whether a follower is in sync and has all records, and all of them are committed. Its fetches then
-    /// change nothing.
+    /// Returns whether a follower is in the ISR and has all records, and all records are committed. Further fetches
+    /// from such a follower do not change the partition's state.
     #[must_use]
     pub fn is_fully_caught_up(&self, node: NodeId) -> bool {
         let has_all = |progress: &FollowerProgress| progress.node == node && progress.end == self.log_end;
@@ -445,12 +450,13 @@ impl Replica {
         self.is_leader() && self.high_watermark == self.log_end && self.peers.as_deref().is_some_and(is_in_sync)
     }
 
-    /// Returns the ISR change that is due: followers that have not caught up for `lag_max_ms` are removed, and those
-    /// that have all committed records are added. Only one proposal is pending at a time, until [`Replica::apply_leader_and_isr`] or
-    /// [`Replica::on_proposal_rejected`].
-    ///
-    /// A follower is added only if it has fetched recently and `serves` accepts its broker. The controller rejects a
-    /// proposal as a whole, so one dead but caught-up follower would keep all others out.
+    /// Returns the ISR change to propose, if one is needed. Followers that have not caught up for `lag_max_ms` are
+    /// removed, and followers that have all committed records are added.
+    /// Only one proposal can be pending. It stays pending until [`Replica::apply_leader_and_isr`] or
+    /// [`Replica::on_proposal_rejected`] is called.
+    /// A follower is added only if it has fetched recently and `serves` returns true for its broker. The controller
+    /// rejects a proposal as a whole, so including a follower that is caught up but dead would also keep the live
+    /// followers out of the ISR.
     pub fn propose_isr(
         &mut self,
         now: Monotonic,
@@ -484,10 +490,11 @@ impl Replica {
         Some(IsrProposal { followers, leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch })
     }
 
-    /// Clears the pending proposal after the controller rejected it for a reason other than being stale. Returns true
-    /// if the high watermark advanced. With no response, or with a newer partition epoch on the controller, the change
-    /// may have been applied, so the proposal must stay pending. `partition_epoch` is that of the rejected proposal; a
-    /// later one may be in flight by now.
+    /// Clears the pending ISR proposal after the controller has rejected it. Returns true if the high watermark
+    /// advanced.
+    /// `partition_epoch` identifies the rejected proposal. The call is ignored if a later proposal is pending by now.
+    /// Do not call this if the request got no response, or if it was rejected because the controller has a newer
+    /// partition epoch. In those cases the change may have been applied, so the proposal must stay pending.
     pub fn on_proposal_rejected(&mut self, partition_epoch: i32) -> bool {
         if let Some(others) = self.peers.as_mut().filter(|_| partition_epoch == self.partition_epoch) {
             others.pending_isr = None;
@@ -495,11 +502,10 @@ impl Replica {
         self.advance_high_watermark()
     }
 
-    /// Returns the offset that a follower fetches from: the end of what is on its disk, since the leader relies on
-    /// that.
-    ///
-    /// A follower that is catching up does not wait for its disk. An offset below the leader's high watermark neither
-    /// commits a record nor admits the follower to the ISR.
+    /// Returns the offset from which this follower fetches. This is normally the end of the records on its disk,
+    /// because the leader treats the fetch offset as an acknowledgement.
+    /// A follower that is catching up fetches from its log end offset without waiting for the disk. This is safe
+    /// because a fetch below the leader's high watermark neither commits a record nor admits the follower to the ISR.
     #[must_use]
     pub fn fetch_offset(&self) -> Offset {
         if self.is_catching_up() { self.log_end } else { self.committable_end() }
@@ -535,7 +541,8 @@ impl Replica {
         self.high_watermark = self.high_watermark.min(end);
     }
 
-    /// Returns the offset up to which other replicas may rely on this one.
+    /// Returns the offset below which this replica's records count toward the high watermark: the durable end offset
+    /// with fsync durability, and the log end offset otherwise.
     fn committable_end(&self) -> Offset {
         if self.fsync && !self.disabled_checks.skip_durable_high_watermark.is_active() {
             self.durable_end

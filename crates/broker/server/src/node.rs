@@ -52,7 +52,8 @@ pub use stepped::{SteppedConnection, SteppedNode};
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// How long a stopping node waits for other nodes to take over its partitions and the quorum leadership.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The shorter wait that applies while there is no active controller, since the other nodes may be stopping too.
+/// How long controlled shutdown waits while there is no active controller. It is shorter than the normal timeout,
+/// because the other nodes may be stopping too.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 /// The reason a node failed to start.
@@ -157,7 +158,8 @@ impl Node {
         node.start_cold_readers().map_err(StartError::Threads)?;
         node.start_credential_refresh().map_err(StartError::Threads)?;
         let listeners = node.start_network(sockets)?;
-        // Brokers may join a sole voter if it has a controller listener.
+        // Start these threads even on the quorum's only voter if it has a controller listener, because other brokers
+        // can then join it.
         if is_cluster || !node.broker.context.controllers.is_empty() {
             node.start_quorum(is_cluster)?;
             node.start_replicas().map_err(StartError::Threads)?;
@@ -191,8 +193,8 @@ impl Node {
         found.expect("a node should have a listener").1
     }
 
-    /// Returns the address and security settings for in-process clients, which connect to the inter-broker listener as
-    /// a broker.
+    /// Returns the address and security settings for clients that run inside this process. Such clients connect to the
+    /// inter-broker listener and authenticate as a broker.
     ///
     /// # Errors
     /// Fails if the config does not let the node authenticate to itself.
@@ -238,9 +240,10 @@ impl Node {
         failed(&self.broker)
     }
 
-    /// Returns whether a critical component has panicked or the controllers have permanently rejected the node. The
-    /// process should then exit without stopping or dropping the node, because its threads may be waiting for the one
-    /// that panicked.
+    /// Returns whether the node has halted, because a critical component panicked or the controllers permanently
+    /// rejected the node.
+    /// If so, exit the process without stopping or dropping the node. Stopping could hang, because other threads may be
+    /// waiting for the thread that panicked.
     #[must_use]
     pub fn has_halted(&self) -> bool {
         self.broker.context.halt.reason().is_some()
@@ -296,8 +299,9 @@ impl Node {
         }
     }
 
-    /// Stops the disk threads. Flushers stop first, because the committer reports their failures. The publisher stops
-    /// last, because it receives what the committers commit.
+    /// Stops the threads that do disk I/O, in dependency order. The flushers stop before the committers, because the
+    /// committers report flusher failures. The metadata publisher stops last, because it publishes the records that the
+    /// committers commit.
     fn stop_disk_threads(&mut self) {
         self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.close());
         self.flushers.drain(..).for_each(join);
@@ -313,13 +317,14 @@ impl Node {
             drop(end);
             thread.join();
         }
-        // An upload in progress is abandoned. The next startup finds what it leaves behind.
+        // Any upload in progress is abandoned. The partial segment that it leaves in tiered storage is found after the
+        // next startup.
         for (end, thread) in self.tiering_threads.drain(..) {
             drop(end);
             join(thread);
         }
-        // Members waiting for a rebalance are told to find another coordinator, so that they do not keep connections
-        // open.
+        // Tell members that are waiting for a rebalance to find another coordinator, so that their pending requests do
+        // not keep connections open.
         self.broker.coordinators.groups.shut_down();
         self.broker.coordinators.transactions.shut_down();
         self.broker.coordinators.share_states.shut_down();
@@ -348,7 +353,8 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.stop_threads();
         self.stop_disk_threads();
-        // A partially failed startup leaves committers without a thread.
+        // If startup failed partway, some committers never got a thread. Abandon them, so that nothing keeps waiting
+        // for their commits.
         self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::abandon);
     }
 }
@@ -370,8 +376,8 @@ fn failed(broker: &Broker) -> Option<String> {
         .or_else(|| all_log_dirs_failed_error(&broker.context.config, &broker.replica_manager.log_dirs))
 }
 
-/// Returns an error message if every directory in `log.dirs` has failed. A separate metadata directory holds no
-/// partitions.
+/// Returns an error message if every directory in `log.dirs` has failed. A separate metadata log directory does not
+/// count, because it cannot hold partitions.
 fn all_log_dirs_failed_error(config: &NodeConfig, handles: &[LogDirHandle]) -> Option<String> {
     let mut for_logs = handles.iter().filter(|handle| config.log_dirs.iter().any(|path| path == handle.dir.path()));
     for_logs.all(LogDirHandle::is_offline).then(|| "all log directories have failed".to_owned())
@@ -419,8 +425,8 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
     failed.map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// Closes the logs of one log directory with a single sync. The write-ahead file then holds nothing that the logs lack,
-/// and is removed.
+/// Closes all logs of one log directory with a single sync. Then deletes the directory's write-ahead file, because all
+/// of its records are now durable in the logs.
 fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), partition_log::DiskError> {
     flush_logs(&broker.replica_manager, at, true)?;
     handle.wal.remove()

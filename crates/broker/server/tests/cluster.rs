@@ -128,7 +128,7 @@ async fn read(client: &Client, isolation: Isolation, topic: &str, partition: i32
 }
 
 #[tokio::test]
-async fn i1_acknowledged_records_survive_loss_of_any_node() {
+async fn acknowledged_records_survive_loss_of_any_node() {
     let (mut cluster, client, producer) = setup(Cluster::start("survives", 3), 1).await;
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
@@ -145,9 +145,9 @@ async fn i1_acknowledged_records_survive_loss_of_any_node() {
     assert_eq!(consume(&client, "t", 80).await, (0..80).collect::<Vec<_>>());
 }
 
-/// A node that finds no peers after a crash receives no metadata and opens no logs. Its clean shutdown must not mark
-/// the logs as clean: the next start would trust a torn log, and would skip the divergence check for a log without a
-/// leader epoch checkpoint.
+/// A node that restarts after a crash and cannot reach the other nodes receives no metadata, so it opens no logs. If it
+/// then shuts down cleanly, it must not mark those logs as clean. Otherwise the next start would trust a torn log, and
+/// would skip the divergence check for a log that has no leader epoch checkpoint.
 #[tokio::test]
 async fn logs_not_opened_since_a_crash_are_not_marked_clean() {
     let (mut cluster, client, producer) = setup(Cluster::start("unopened", 3), 1).await;
@@ -201,8 +201,8 @@ async fn broker_only_nodes_host_replicas() {
     assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
 }
 
-/// Regression test: the leader also proposed the dead but caught-up follower for the ISR, and the controller rejected
-/// both.
+/// Regression test: when one of two dead followers returned, the leader proposed adding both to the ISR, because the
+/// dead one still looked caught up. The controller rejected the whole proposal.
 #[tokio::test]
 async fn partition_recovers_when_one_of_two_dead_followers_returns() {
     let (mut cluster, client, producer) = setup(Cluster::start_with("one-back", 3, 1, &[]), 3).await;

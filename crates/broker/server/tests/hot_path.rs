@@ -1,9 +1,10 @@
-//! Measures per-request costs that do not depend on machine load: allocations and disk calls. A node without threads is
-//! driven frame by frame on this thread, as a connection would drive it. Socket system calls are counted in
+//! Measures per-request costs that do not depend on machine load: allocations and disk calls. The test thread passes
+//! frames one at a time to a node without threads, as a connection would. Socket system calls are counted in
 //! docs/internals/hot-path.md.
 //!
-//! Each number here is an upper bound. A change that lowers the cost must lower the number too, and a commit that
-//! raises one must explain why. Slow requests are processed in time slices, measured by a clock that the test controls.
+//! Each expected cost in this file is an upper bound. If you reduce a cost, lower its bound too. If you raise a bound,
+//! explain why in the commit message. The node processes slow requests in time slices, and the tests control the clock
+//! that measures those slices.
 
 #[path = "differential/node.rs"]
 #[expect(dead_code, reason = "only the differential tests use the helpers that run a threaded node")]
@@ -89,12 +90,12 @@ struct Bench {
     node: SteppedNode,
     connection: SteppedConnection,
     disk_calls: Arc<AtomicU64>,
-    /// Dropped last, because the node writes to it until it stops.
+    /// The node's directory. This field is dropped last, because the node writes to the directory until it stops.
     _dir: TempDir,
 }
 
-/// A clock that advances by `step_nanos` nanoseconds on each read and not otherwise, so request costs do not depend on the
-/// machine.
+/// A clock that advances only when it is read, by `step_nanos` nanoseconds each time. This keeps request costs
+/// independent of the speed of the machine.
 #[derive(Debug, Default)]
 struct StepClock {
     step_nanos: u64,
@@ -240,14 +241,15 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check("produce 64 KiB acks=1", bench.cost_per_request(&produce(1, 600)), 5.1, 1.05);
     check("produce 1 KiB acks=all, pagecache", bench.cost_per_request(&produce(-1, 9)), 6.1, 1.05);
     check("fetch of 1 KiB", bench.cost_per_request(&fetch(1_000)), 14.1, 2.0);
-    // A log with no aborted transactions is not searched for any.
+    // A `read_committed` fetch skips the search for aborted transactions if the log has none.
     check("fetch of 1 KiB, read_committed", bench.cost_per_request(&fetch_with_isolation(1_000, 1)), 14.1, 2.0);
     check("fetch of 1 MiB", bench.cost_per_request(&fetch(1 << 20)), 17.1, 1.0);
     check("list offsets", bench.cost_per_request(&list_offsets(&[-1])), 6.1, 0.0);
     let mut idle =
         Bench::with_clock("hot-path-fsync", "fsync", StepClock { step_nanos: 2_000_000, ..StepClock::default() });
     check("produce 1 KiB acks=all, fsync", idle.cost_per_request(&produce(-1, 9)), 16.1, 2.1);
-    // The batch is also read back and written to the write-ahead log, which is cheaper to sync.
+    // Back-to-back requests cost two more disk calls, because each batch is read back and copied to the write-ahead
+    // log, which is cheaper to sync.
     let mut busy = Bench::start("hot-path-busy", "fsync");
     check("produce 1 KiB acks=all, fsync, back to back", busy.cost_per_request(&produce(-1, 9)), 16.1, 4.1);
 }
@@ -274,7 +276,8 @@ async fn five_pipelined_small_batches_cost_one_write() {
     assert_eq!(bench.disk_calls.load(Ordering::Relaxed) - before, 1);
 }
 
-/// The event loop and the committer contend for the partition's lock.
+/// Limits how often an `acks=all` produce takes the partition lock, because the event loop and the committer thread
+/// contend for that lock.
 #[cfg(debug_assertions)]
 #[tokio::test]
 async fn durable_produce_takes_the_partition_lock_four_times() {
@@ -288,8 +291,9 @@ async fn durable_produce_takes_the_partition_lock_four_times() {
 
 /// A timestamp lookup may decompress gigabytes, and a request may name a thousand partitions. The request therefore
 /// yields after each slow lookup, so that other connections on the event loop do not wait for all of them.
+/// Covers attack S16 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s16_list_offsets_yields_after_each_slow_timestamp_lookup() {
+async fn list_offsets_yields_after_each_slow_timestamp_lookup() {
     let mut bench =
         Bench::with_clock("hot-path-turns", "pagecache", StepClock { step_nanos: 2_000_000, ..StepClock::default() });
     drop(bench.process_frame(&produce(1, 9)));

@@ -1,8 +1,8 @@
-//! Measures the cost of a partition while idle and at creation, shutdown and startup: heap bytes, open files and disk
-//! calls. A node without threads is driven on this thread, so nothing else allocates.
+//! Measures the cost of a partition (heap bytes, open files and disk calls) while it is idle and during creation,
+//! shutdown and startup. The test thread drives a node without threads, so no other thread allocates.
 //!
-//! Each number here is an upper bound. A change that lowers the cost must lower the number too, and a commit that
-//! raises one must explain why.
+//! Each expected cost in this file is an upper bound. If you reduce a cost, lower its bound too. If you raise a bound,
+//! explain why in the commit message.
 
 #[path = "differential/node.rs"]
 #[expect(dead_code, reason = "only the differential tests use the helpers that run a threaded node")]
@@ -35,7 +35,7 @@ static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::Co
 #[derive(Debug, Default)]
 struct DiskCallCounts {
     open: AtomicU64,
-    /// Metadata calls: everything except opens, reads, writes and syncs.
+    /// The number of file system metadata calls, meaning every call except opens, reads, writes and syncs.
     names: AtomicU64,
     reads: AtomicU64,
     /// Bytes read from segments.
@@ -241,8 +241,8 @@ fn check(label: &str, value: f64, max: f64) {
     assert!(value <= max, "{label}: {value} exceeds the limit of {max}");
 }
 
-/// `parking_lot` allocates one table for the process when threads first wait for a lock. That moment varies, so the
-/// table is allocated here, before anything is measured.
+/// Forces `parking_lot` to allocate its process-wide table of waiting threads. Normally that happens when threads first
+/// wait for a lock, at an unpredictable time, which would distort the heap measurements.
 fn allocate_lock_table() {
     const THREADS: usize = 64;
     let all_have_waited = Barrier::new(THREADS);
@@ -256,8 +256,8 @@ fn allocate_lock_table() {
     });
 }
 
-/// Runs the scenarios sequentially because the heap is process-wide. A log directory's path must be stored only once,
-/// however long it is.
+/// Runs all scenarios sequentially in one test, because heap usage is measured for the whole process. Also checks that
+/// a longer log directory path does not increase the memory used per partition.
 #[tokio::test]
 async fn per_partition_cost_does_not_regress() {
     allocate_lock_table();
@@ -339,8 +339,8 @@ fn check_open_files_are_bounded() {
     assert!(node.partitions().iter().all(|view| view.log_end.0 == 1), "all records should exist after a restart");
 }
 
-/// The committer keeps running while the publisher has yet to create or delete a topic's partitions. Deletion used to
-/// sync the log directory once per partition.
+/// Checks that the committer keeps committing writes while a topic's partitions are waiting to be created or deleted by
+/// the metadata publisher. Also a regression test: deleting a topic synced the log directory once per partition.
 fn check_create_and_delete_do_not_block_commits() {
     let wide = ManyPartitionsFixture::new("wide-deleted", 1 << 20);
     let (mut node, mut connection) = wide.start();

@@ -65,7 +65,7 @@ struct BreakableDisk {
     fail_writes: AtomicBool,
     /// A path that cannot be read or opened.
     unreadable_path: Mutex<Option<PathBuf>>,
-    /// Opening a file whose path contains this blocks until the gate opens.
+    /// Opening a file blocks until the gate is opened if the file's path contains this string.
     gated_path: &'static str,
     gate: (Mutex<bool>, Condvar),
 }
@@ -379,7 +379,7 @@ async fn duplicate_directory_ids_prevent_startup() {
 }
 
 #[tokio::test]
-async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
+async fn write_ahead_log_failure_takes_only_the_affected_log_dir_offline() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
     format(&disk, &dirs);
     let breakable = breakable_disk(&disk, "");
@@ -415,7 +415,7 @@ async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
     assert!(fixture.produce("t", 12, -1).iter().all(|code| *code == 0), "the log dir should be online after a restart");
 }
 
-/// Starts a node with a topic whose records are synced and checkpointed, and of which two are deleted.
+/// Starts a node with a topic whose records have been synced and checkpointed. The first two records have been deleted.
 fn start_with_checkpoints(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format(disk, &["/d1"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
@@ -428,7 +428,7 @@ fn start_with_checkpoints(disk: &FaultyMemDisk) -> SteppedNodeFixture {
 }
 
 #[tokio::test]
-async fn recreated_topic_ignores_checkpoints_of_its_predecessor() {
+async fn recreated_topic_ignores_checkpoints_of_deleted_topic_with_same_name() {
     for crashes_between in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let mut fixture = start_with_checkpoints(&disk);
@@ -442,14 +442,16 @@ async fn recreated_topic_ignores_checkpoints_of_its_predecessor() {
         fixture.create("t", 1);
         assert_eq!(fixture.produce("t", 1, -1), [0]);
         drop(fixture);
-        // The new log ends well below the old topic's recovery point, and starts below its log start offset.
+        // The new log ends well below the old topic's recovery point, and starts below the old topic's log start
+        // offset. Recovery must not apply either checkpoint to the new log.
         let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &["/d1"]);
         assert_eq!(fixture.offset_ranges("t"), [(0, 1)], "crash in between: {crashes_between}");
         assert_eq!(fixture.produce("t", 1, -1), [0]);
     }
 }
 
-/// After a crash, a replica would expose uncommitted records below the inherited high watermark.
+/// If a recreated topic inherited the old topic's checkpointed high watermark, a replica could expose uncommitted
+/// records below that offset after a crash.
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_high_watermark() {
     let checkpointed = |disk: &FaultyMemDisk| {
@@ -465,7 +467,8 @@ async fn recreated_topic_does_not_inherit_high_watermark() {
         let mut fixture = start_with_checkpoints(&disk);
         fixture.wait(5_000);
         fixture.delete("t");
-        // The other checkpoints are written more often here, and have dropped the topic.
+        // Wait long enough for the other checkpoint files to drop the deleted topic. The high watermark checkpoint is
+        // written less often, so it still lists the topic.
         fixture.wait(2_000);
         assert_eq!(checkpointed(&disk), [Offset(5)]);
         if crashes_between {
@@ -480,7 +483,7 @@ async fn recreated_topic_does_not_inherit_high_watermark() {
 }
 
 #[tokio::test]
-async fn corrupt_topic_id_loses_no_records_and_is_not_a_stray() {
+async fn partition_with_corrupt_topic_id_keeps_its_records_until_the_id_is_repaired() {
     let disk = FaultyMemDisk::new(1);
     drop(start_with_checkpoints(&disk));
     let disk = disk.crash();
@@ -501,7 +504,8 @@ async fn corrupt_topic_id_loses_no_records_and_is_not_a_stray() {
         .map(|entry| entry.name)
         .collect();
     assert!(!names.iter().any(|name| name.ends_with("-stray")), "{names:?}");
-    // After a checkpoint and a clean shutdown, the log must still count as unrecovered and stay in the checkpoints.
+    // The log with the corrupt topic ID was never recovered. Even after a checkpoint and a clean shutdown, it must
+    // still be treated as unrecovered and keep its checkpoint entries.
     fixture.wait(2_000);
     let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
@@ -528,7 +532,7 @@ impl ParallelRunner for CountingExecutor {
 }
 
 #[tokio::test]
-async fn log_loading_uses_bounded_workers_after_crash_and_clean_stop() {
+async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
     format(&disk, &dirs);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &dirs);

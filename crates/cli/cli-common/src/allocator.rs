@@ -1,7 +1,7 @@
 //! The global allocator of the executables.
 //!
-//! The allocator caches freed pages and returns them to the OS only while it is serving other allocations, which an
-//! idle node does not make.
+//! The allocator caches freed pages and returns them to the OS only while it is handling other allocations. An idle
+//! node makes no allocations, so it must call `release_memory` to return those pages.
 
 #![expect(unsafe_code, reason = "no safe crate wraps these allocator functions")]
 
@@ -14,8 +14,8 @@ const MALLOC_ALIGNMENT: usize = align_of::<libc::max_align_t>();
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// mimalloc, using its aligned API only where `malloc` does not guarantee the alignment. The aligned API takes a slower
-/// path for most sizes.
+/// A global allocator backed by mimalloc. It uses mimalloc's aligned API only when plain `malloc` does not guarantee
+/// the requested alignment, because the aligned API is slower for most sizes.
 struct Allocator;
 
 /// Returns whether `malloc` guarantees this alignment for a block of this size.
@@ -38,17 +38,20 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller upholds the same contract.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`, which is all that mimalloc's
+        // implementation requires.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller upholds the same contract.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, which is all that mimalloc's
+        // implementation requires.
         unsafe { MiMalloc.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        // SAFETY: the caller upholds the same contract.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`, which is all that mimalloc's
+        // implementation requires.
         unsafe { MiMalloc.realloc(block, layout, bytes) }
     }
 }

@@ -54,8 +54,9 @@ impl NamedClusters {
         self.bootstrap_by_name.get(DEFAULT).map(str::to_owned)
     }
 
-    /// Returns the client config file from the line `NAME.command-config=FILE`, using the default cluster if `name` is
-    /// `None`. A relative path is resolved against this file's directory.
+    /// Returns the path of a cluster's client config file, which the clusters file specifies as
+    /// `NAME.command-config=FILE`. Uses the default cluster if `name` is `None`. A relative path is resolved against
+    /// the directory that contains the clusters file.
     pub(crate) fn settings(&self, name: Option<&str>) -> Option<PathBuf> {
         let file = self.bootstrap_by_name.get(&format!("{}{SETTINGS}", name.unwrap_or(DEFAULT)))?;
         Some(self.path.parent().map_or_else(|| file.into(), |dir| dir.join(file)))
@@ -67,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_cluster_error_lists_the_known_ones() {
+    fn unknown_cluster_error_lists_the_known_clusters() {
         let clusters_from =
             |text: &str| NamedClusters { path: "/c".into(), bootstrap_by_name: Properties::parse(text) };
         let clusters = clusters_from("# mine\nprod = a:1,b:1\ntest=c:1\n");

@@ -1,6 +1,7 @@
 //! Code that the `thalweg` and `thalweg-sql` executables share.
 //!
-//! Data goes to standard output, and everything else to standard error. A failure is one sentence and a non-zero exit.
+//! Commands write data to standard output and everything else to standard error. A command that fails prints a
+//! one-sentence message and exits with a non-zero status.
 
 pub mod allocator;
 mod clusters;
@@ -15,7 +16,8 @@ pub mod sql;
 pub mod systemd;
 pub mod time;
 
-/// Formats the examples after a command's help. The conformance test `our_examples_work` runs each of them.
+/// Formats the "Examples" section at the end of a command's help text. The conformance test `our_examples_work` runs
+/// every example.
 #[macro_export]
 macro_rules! examples {
     ($($line:literal),+ $(,)?) => { concat!("Examples:", $("\n  ", $line),+) };

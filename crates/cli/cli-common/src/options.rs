@@ -103,7 +103,8 @@ impl Connection {
     pub fn settings(&self) -> Result<Properties, Failure> {
         let file = match self.command_config.clone().or_else(|| set("THALWEG_COMMAND_CONFIG").map(PathBuf::from)) {
             Some(file) => Some(file),
-            // An explicit address does not refer to a named cluster.
+            // If the user gave bootstrap addresses directly, no named cluster is selected, so there is no config file
+            // to load from one.
             None if self.bootstrap.is_some() || (self.cluster.is_none() && set("THALWEG_BOOTSTRAP").is_some()) => None,
             None => {
                 let name = self.cluster.clone().or_else(|| set("THALWEG_CLUSTER"));
@@ -199,7 +200,8 @@ pub struct LogOptions {
 }
 
 impl LogOptions {
-    /// Returns the arguments that make a child process log in the same way. `default` is its level unless one is set.
+    /// Returns the command-line arguments that give a child process the same log level and format as this process. Uses
+    /// `default` as the level if the user did not set one.
     #[must_use]
     pub fn to_args(&self, default: &LogLevels) -> [OsString; 2] {
         let format = if self.log_format == Format::Json { "json" } else { "text" };
@@ -207,7 +209,7 @@ impl LogOptions {
         [format!("--log-level={levels}").into(), format!("--log-format={format}").into()]
     }
 
-    /// Initializes logging. `otherwise` applies unless the user has set a level.
+    /// Initializes logging. Uses `otherwise` as the log level if the user did not set one.
     pub fn init(&self, otherwise: LogLevels) {
         let format = match self.log_format {
             Format::Text => LogFormat::Text,

@@ -32,7 +32,8 @@ impl Failure {
     }
 }
 
-/// A bare I/O error is assumed to come from writing the output. Add context to any other with [`Failure::msg`].
+/// Converts any error to a `Failure`. An `io::Error` is reported as a failure to write the output, so wrap I/O errors
+/// from other sources with [`Failure::msg`] instead.
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
         match (&error as &dyn std::error::Error).downcast_ref::<io::Error>().map(io::Error::kind) {
@@ -102,7 +103,7 @@ pub struct Progress {
     started_at: Instant,
     /// The number of records so far.
     pub records: u64,
-    /// The total size of those records in bytes.
+    /// The total size of the records counted so far, in bytes.
     pub bytes: u64,
 }
 
@@ -195,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formats_partition_ranges() {
+    fn consecutive_partitions_are_formatted_as_ranges() {
         assert_eq!(format_ranges(&[9, 0, 1, 2]), "0-2,9");
         assert_eq!(format_ranges(&[1, 0, 5, 4]), "0-1,4-5");
         assert_eq!((format_ranges(&[]), format_ranges(&[7])), (String::new(), "7".to_owned()));

@@ -11,7 +11,8 @@ pub fn load_properties(path: &Path) -> Result<Properties, Failure> {
     Ok(Properties::parse(&text))
 }
 
-/// Replaces the placeholders of config providers (KIP-297). `source` names the file in an error.
+/// Replaces config provider placeholders (KIP-297) with their values. `source` is the file name to show in error
+/// messages.
 pub fn resolve_placeholders(properties: &Properties, source: &str) -> Result<Properties, Failure> {
     network::resolve_placeholders(properties).map_err(|error| Failure::msg(format!("{source}: {error}")))
 }

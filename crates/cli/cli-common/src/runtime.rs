@@ -15,7 +15,8 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs `job` on a new single-threaded runtime.
 pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    // Without the box, the runtime would be compiled again for each future.
+    // Takes a boxed future so that this function is not generic over the future type. Otherwise the runtime code would
+    // be compiled once for each caller's future.
     fn block_on_boxed<T>(job: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>>) -> Result<T, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(|error| Failure::msg(format!("failed to start the async runtime: {error}")))?.block_on(job)
@@ -30,7 +31,7 @@ pub fn client_command(verbose: u8, command: impl Future<Output = Result<(), Fail
     block_on(command)
 }
 
-/// Calls `on_ready`, and serves until a termination signal arrives. Fails if one of the services does.
+/// Calls `on_ready`, then waits until a shutdown signal arrives. Returns an error if any of the `services` fails first.
 pub fn serve(services: &[Service], on_ready: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     block_on(async {
         let mut endings = ShutdownSignals::new()?;

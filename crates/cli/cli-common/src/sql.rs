@@ -1,4 +1,5 @@
-//! The interface of the `thalweg-sql` executable. `thalweg` needs it for its help, and to start that executable.
+//! The command-line interface of the `thalweg-sql` executable. It is defined in this shared crate because `thalweg`
+//! needs it to print help and to start `thalweg-sql`.
 
 use crate::examples;
 use crate::options::{Connection, HttpOptions, LogOptions};
@@ -76,7 +77,7 @@ pub struct ServerArgs {
 /// `console::Sql`, and `{"error": ".."}` if it fails.
 #[derive(Serialize, Deserialize)]
 pub struct ConsoleStatement {
-    /// The console's cluster.
+    /// How to connect to the Kafka cluster that the console serves.
     pub access: ClusterAccess,
     /// The user's credentials, or `None` for an anonymous user.
     pub credentials: Option<ConsoleCredentials>,

@@ -36,7 +36,7 @@ mod tests {
     use std::os::unix::net::{SocketAddr, UnixDatagram};
 
     #[test]
-    fn notifies_path_and_abstract_sockets() {
+    fn notification_is_sent_to_both_filesystem_and_abstract_unix_sockets() {
         let dir = test_util::TempDir::new("notify");
         let path = dir.join("socket");
         let name = format!("thalweg-test-{}", std::process::id());

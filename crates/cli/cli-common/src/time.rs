@@ -18,7 +18,8 @@ pub fn parse_millis(text: &str) -> Option<i64> {
     if let Some(millis) = text.strip_prefix('@') {
         return millis.parse().ok();
     }
-    // ISO 8601 also allows 20261124, which looks like an offset, and a zone name, which would be ignored.
+    // Reject two forms that ISO 8601 allows: a date without dashes (20261124), which could be mistaken for a record
+    // offset, and a time zone name in brackets, which would be ignored.
     if text.get(4..5) != Some("-") || text.contains('[') {
         return None;
     }

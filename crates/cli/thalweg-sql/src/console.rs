@@ -1,6 +1,7 @@
-//! Runs one read-only statement for the console, with the permissions of the console's user.
+//! Runs one read-only SQL statement for the web console, with the permissions of the user who submitted it.
 //!
-//! Each statement has its own process, so that none can exhaust the memory of the console or the schema registry.
+//! Each statement runs in a separate process, so that it cannot exhaust the memory of the console or the schema
+//! registry.
 
 use auth::{Credentials, Secret};
 use cli_common::output::{self, Failure};
@@ -34,7 +35,7 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
         Some(user) => Credentials::Password { user, password: Secret::new(secret), is_token: false },
         None => Credentials::Bearer(Secret::new(secret)),
     });
-    // The console has already rejected anonymous users where its listener is public.
+    // Anonymous users need no check here. If the console's listener is public, the console has already rejected them.
     let users = Users::new("thalweg-console", "Console", request.access.auth_config()?, false);
     let user = users.find(credentials, request.host).await.map_err(|error| Failure::msg(error.message))?;
     let cluster = request.access.cluster()?;

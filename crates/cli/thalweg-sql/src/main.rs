@@ -1,7 +1,8 @@
-//! The `thalweg-sql` executable: everything that runs SQL or a streams application.
+//! The `thalweg-sql` executable, which contains everything that runs SQL or a streams application.
 //!
-//! It is separate from `thalweg` so that the broker neither links nor waits for its dependencies. `thalweg sql`,
-//! `thalweg sql-server`, `thalweg server --sql` and the console all start it.
+//! It is a separate executable so that the broker (`thalweg`) does not link, or wait for, the libraries that SQL and
+//! streams depend on. `thalweg sql`, `thalweg sql-server`, `thalweg server --sql` and the console all start this
+//! executable.
 
 mod console;
 mod server;

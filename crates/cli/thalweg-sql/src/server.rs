@@ -40,8 +40,9 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     })
 }
 
-/// Runs against any Kafka cluster. The Kafka protocol cannot check one user's ACLs over another user's connection, so
-/// this server does not authenticate clients: every client acts as the server's Kafka user.
+/// Runs the SQL server against any Kafka cluster. The server does not authenticate its clients, so every client acts as
+/// the server's own Kafka user. The reason is that the Kafka protocol cannot check one user's ACLs over another user's
+/// connection.
 pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     args.log.init(LogLevels::default());
     restrict_umask();
@@ -102,7 +103,8 @@ impl Authorizer for Node {
     }
 }
 
-/// The Postgres listener supports only SCRAM authentication.
+/// Looks up users for the Postgres listener. Only SCRAM credentials are provided, because that listener supports no
+/// other authentication method.
 impl CredentialStore for Node {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false

@@ -24,8 +24,8 @@ const DRIVER_COUNT: usize = 2_000;
 /// Number of events produced per `PRODUCE_INTERVAL`.
 const EVENTS: usize = 10;
 const PRODUCE_INTERVAL: Duration = Duration::from_millis(50);
-/// Number of events produced with `--once`. Their timestamps fall within one minute, so the final counts include every
-/// ride.
+/// The number of events produced with `--once`. All of their timestamps fall within the same minute, so that the final
+/// counts for that minute include every ride.
 const ONE_SHOT_EVENT_COUNT: usize = 20_000;
 const DISPLAYED_ROWS: usize = 12;
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
@@ -70,7 +70,7 @@ pub(crate) async fn run(args: &SurgeArgs) -> Result<(), Failure> {
     outcome
 }
 
-/// Prints and starts the queries that compute the prices.
+/// Prints the SQL statements that compute the prices, and starts running them.
 async fn run_queries(bootstrap: &str, dir: &Path, client: &Client) -> Result<Engine, Failure> {
     print_line(surge::SQL)?;
     let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, dir, None)?;
@@ -116,7 +116,7 @@ async fn produce_events(client: &Client) -> Result<(), Failure> {
 async fn verify_ride_counts(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     let (mut city, mut rides) = (City::new(1, DRIVER_COUNT), 0);
-    // The cells in which rides start, and the final cell of each free driver.
+    // Track the grid cells in which a ride started, and the last known grid cell of each available driver.
     let (mut cells, mut free) = (BTreeSet::new(), BTreeMap::new());
     let minute = now_ms() / 60_000 * 60_000;
     for number in 0..ONE_SHOT_EVENT_COUNT {
@@ -166,7 +166,7 @@ async fn watch_prices(client: &Client) -> Result<(), Failure> {
     }
 }
 
-/// The table that the application writes.
+/// A local copy of the table of prices per grid cell that the surge pricing application writes.
 struct Prices {
     consumer: Consumer,
     cells: BTreeMap<String, Price>,
@@ -203,7 +203,8 @@ impl Prices {
         outcome
     }
 
-    /// Returns the total number of rides and of free drivers in cells that have rides.
+    /// Returns the total number of rides and the total number of available drivers, counting only grid cells that have
+    /// rides.
     fn totals(&self) -> (i64, i64) {
         let add = |(rides, drivers), price: &Price| (rides + price.requests, drivers + price.drivers);
         self.cells.values().fold((0, 0), add)

@@ -1,5 +1,5 @@
-//! Compatibility with command lines from Kafka's tools, rpk and kcat. Equivalent arguments are translated; other known
-//! mistakes produce a hint with the correct command.
+//! Accepts command lines written in the style of Kafka's tools, rpk and kcat. Arguments that have a direct equivalent
+//! are translated. For other known mistakes, the error includes a hint with the correct command.
 
 mod hints;
 
@@ -25,12 +25,12 @@ const GLOBAL_OPTIONS: [(&str, bool); 14] = [
     ("--verbose", false),
 ];
 
-/// Options that expand to other options.
+/// Shorthand options, each with the two arguments that it expands to.
 const OPTION_ALIASES: [(&str, [&str; 2]); 2] =
     [("--from-beginning", ["--from", "earliest"]), ("--json", ["--output", "json"])];
 
-/// Rewrites a command line for clap. Moves global options after the subcommand, and converts names that other tools
-/// take as options (`--topic rides`) to positional arguments.
+/// Rewrites a command line so that clap accepts it. Global options are moved behind the subcommand. A name that other
+/// tools pass as an option (`--topic rides`) becomes a positional argument.
 pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
     let early = count_leading_options(&words);
     let (command, mut end) = leaf_subcommand(root, &words[1 + early..]);
@@ -60,8 +60,8 @@ pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<Os
     words.into_iter().chain(named).chain(moved).chain(others).collect()
 }
 
-/// Returns the number of arguments before the subcommand that are global client options, or 0 if any other option is
-/// among them.
+/// Returns how many arguments come before the subcommand, provided that all of them are global client options or their
+/// values. Otherwise returns 0.
 fn count_leading_options(words: &[OsString]) -> usize {
     let mut at = 1;
     while let Some(word) = words.get(at).and_then(|word| word.to_str()).filter(|word| word.starts_with('-')) {
@@ -97,7 +97,8 @@ fn has_option(command: &Command, option: &str) -> bool {
     command.get_arguments().any(is_match)
 }
 
-/// Returns whether `option` is not an option of this command but names one of its positional arguments.
+/// Returns whether `option` (such as `--topic`) has the name of one of the command's positional arguments. Returns
+/// false if the command really has such an option.
 fn is_positional_name(command: &Command, option: &str) -> bool {
     let name = match option {
         "-t" => "topic",
@@ -107,7 +108,8 @@ fn is_positional_name(command: &Command, option: &str) -> bool {
     !name.is_empty() && !has_option(command, option) && command.get_positionals().any(is_match)
 }
 
-/// Returns a hint for a command line that clap rejected, if the intent is recognizable.
+/// Returns a hint that suggests the correct command for a command line that clap rejected, or `None` if the mistake is
+/// not a known one.
 pub(crate) fn usage_hint(root: &Command, words: &[OsString], error: &clap::Error) -> Option<String> {
     let (command, count) = leaf_subcommand(root, words.get(1..)?);
     let path: Vec<&str> = words[1..=count].iter().filter_map(|word| word.to_str()).collect();
@@ -130,7 +132,8 @@ pub(crate) fn usage_hint(root: &Command, words: &[OsString], error: &clap::Error
             "the equivalent of {bad_arg} is {ours}; see the guide's page on Kafka's tools for the full list"
         ));
     }
-    // Kafka's tools select actions with options, where this CLI has subcommands.
+    // Kafka's tools select an action with an option (`--list`), whereas this CLI uses a subcommand (`list`). Check
+    // whether the rejected option is the name of a subcommand.
     let intended = bad_arg.strip_prefix("--").and_then(|name| command.find_subcommand(name));
     if let Some(intended) = intended {
         let path = [&["thalweg"], path.as_slice(), &[intended.get_name()]].concat().join(" ");

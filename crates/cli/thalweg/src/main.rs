@@ -24,8 +24,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Parses any command line. The error is a hint about what was probably meant. If there is no hint, clap prints its own
-/// error and exits.
+/// Parses the command line of any subcommand. If the arguments are invalid, returns a hint about what the user probably
+/// meant. If there is no such hint, clap prints its own error and exits the process.
 fn parse(words: &mut Vec<OsString>) -> Result<args::Args, String> {
     let root = args::Args::command();
     *words = arg_compat::normalize_args(&root, std::mem::take(words));

@@ -34,8 +34,8 @@ pub(crate) fn is_name(word: &str) -> bool {
     word.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
-/// Parses a topic argument. As in Kafka's tools, a pattern must match the whole name. A pattern that starts with `^`
-/// matches by prefix, as in kcat and rpk.
+/// Parses a topic argument as a name or a pattern. A pattern must match the whole topic name, as in Kafka's tools. The
+/// exception is a pattern that starts with `^`, which only has to match a prefix, as in kcat and rpk.
 fn parse_topic_arg(word: &str) -> Result<TopicNameOrPattern<'_>, Failure> {
     if is_name(word) {
         return Ok(TopicNameOrPattern::Name(word));
@@ -95,7 +95,8 @@ pub(crate) async fn topics(admin: &Admin, words: &[String]) -> Result<Vec<TopicM
     Ok(found)
 }
 
-/// Resolves names like [`topics`], but a named topic need not exist. With `lenient`, a pattern may match nothing.
+/// Resolves names and patterns to topic names like [`topics`], but does not check that topics given by name exist. A
+/// pattern that matches no topic is an error unless `lenient` is true.
 pub(crate) async fn topics_to_delete(admin: &Admin, words: &[String], lenient: bool) -> Result<Vec<String>, Failure> {
     let mut found = Vec::new();
     for word in words {
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn argument_is_a_pattern_if_not_a_legal_topic_name() {
+    fn topic_argument_is_treated_as_a_pattern_if_it_is_not_a_legal_topic_name() {
         let matches = |word: &str, name: &str| filter(&[word.to_owned()]).expect("the pattern should be valid")(name);
         assert!(matches("rides.eu", "rides.eu") && !matches("rides.eu", "rides-eu"));
         assert!(matches("rides.*", "rides.eu") && matches("a|b", "b") && !matches("a|b", "ab"));

@@ -13,9 +13,9 @@ pub(crate) const POSITION_FORMATS: &str = "earliest, latest, an offset, -N for t
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
     At(Start),
-    /// This many offsets before the end.
+    /// The position this many offsets before the end of the partition.
     BeforeEnd(i64),
-    /// The first record within this many milliseconds of now.
+    /// The first record whose timestamp is at most this many milliseconds in the past.
     MillisAgo(i64),
 }
 
@@ -40,13 +40,15 @@ pub(crate) fn position(text: &str) -> Result<Position, String> {
     parse_duration_millis(back).map(Position::MillisAgo).ok_or_else(|| format!("expected one of: {POSITION_FORMATS}"))
 }
 
-/// Returns the timestamp `millis` ago, clamped to 0 because negative timestamps have special meanings to a broker.
+/// Returns a start position for the time `millis` milliseconds ago. The timestamp is clamped to 0, because brokers give
+/// negative timestamps special meanings.
 fn millis_ago(millis: i64) -> Start {
     Start::Timestamp(now_ms().saturating_sub(millis).max(0))
 }
 
 impl Position {
-    /// Returns a start position that needs no offset range, or `None` if the position is relative to the end.
+    /// Converts the position to a `Start` without looking up the partition's offsets. Returns `None` if the position is
+    /// relative to the end of the partition, because that requires the end offset.
     pub(crate) fn fixed_start(self) -> Option<Start> {
         match self {
             Position::At(start) => Some(start),
@@ -55,8 +57,8 @@ impl Position {
         }
     }
 
-    /// Resolves the position in a partition with offsets from `start` to `end`. An offset outside that range is clamped
-    /// and returned with a warning.
+    /// Resolves the position within a partition whose offsets range from `start` to `end`. If an explicit offset is
+    /// outside that range, returns the nearest valid offset together with a warning message.
     pub(crate) fn resolve_in_range(self, start: i64, end: i64) -> (Start, Option<String>) {
         match self {
             Position::BeforeEnd(count) => (Start::Offset((end - count).max(start)), None),
@@ -115,10 +117,10 @@ mod tests {
     #[test]
     fn out_of_range_offset_is_clamped_with_a_warning() {
         let at = |offset| Position::At(Start::Offset(offset)).resolve_in_range(3, 7);
-        assert_eq!(at(2), (Start::Offset(3), Some("begins at 3, after 2".to_owned())));
+        assert_eq!(at(2), (Start::Offset(3), Some("starts at offset 3, after the requested offset 2".to_owned())));
         assert_eq!(at(3), (Start::Offset(3), None));
         assert_eq!(at(7), (Start::Offset(7), None), "the end offset should be in range");
-        assert_eq!(at(99), (Start::Offset(7), Some("ends at 7, before 99".to_owned())));
+        assert_eq!(at(99), (Start::Offset(7), Some("ends at offset 7, before the requested offset 99".to_owned())));
         assert_eq!(Position::BeforeEnd(9).resolve_in_range(3, 7), (Start::Offset(3), None));
     }
 }

@@ -51,9 +51,11 @@ pub struct PoolId(u32);
 impl PoolId {
     /// The pool for metadata and admin requests.
     pub const SHARED: PoolId = PoolId(0);
-    /// The pool for the heartbeats of all group members, which brokers respond to immediately.
+    /// The pool that all group members use for heartbeats. They can share it because brokers respond to heartbeats
+    /// immediately.
     pub(crate) const HEARTBEATS: PoolId = PoolId(1);
-    /// The first pool ID that is allocated to a single consumer or producer.
+    /// The lowest ID of a pool that belongs to a single consumer or producer. Lower IDs are reserved for the shared
+    /// pools.
     const FIRST_OWNED_POOL_ID: u32 = 2;
 }
 
@@ -124,7 +126,8 @@ struct Inner {
     bootstrap: Vec<String>,
     options: ClientOptions,
     next_pool_id: AtomicU32,
-    /// Pools whose owners were dropped. Their connections are closed on the next connection lookup.
+    /// Pools whose owning consumer or producer was dropped. The client closes their connections the next time it looks
+    /// up a connection.
     released_pools: Mutex<Vec<PoolId>>,
     /// Open connections. Locked while connecting, so that two users of a pool share one connection.
     channels: tokio::sync::Mutex<BTreeMap<(PoolId, i32), Channel>>,
@@ -137,7 +140,8 @@ struct Inner {
     pub(crate) idle_waits: SharedIdleWaits,
 }
 
-/// A boxed future for steps that most requests start with. Boxing compiles them once here instead of once per caller.
+/// The boxed future returned by steps that most requests start with, such as getting a connection or refreshing
+/// metadata. Boxing means that each step is compiled once instead of once per caller.
 type BoxedRequestFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// Pseudo node ID for the connection to a bootstrap address.
@@ -231,8 +235,8 @@ impl Client {
                 Ok(channel)
             }
             Err(Error::AdvertisedUnreachable(advertised)) => {
-                // An open connection proves that a broker is running. In a single-broker cluster that must be this
-                // broker, so its advertised address is wrong and retrying cannot help.
+                // If the cluster has only one broker and any connection is open, that broker must be running. Its
+                // advertised address is then wrong, and retrying cannot help.
                 let runs = metadata.brokers.len() == 1 && channels.values().any(|channel| !channel.is_closed());
                 Err(Error::AdvertisedUnreachable(AdvertisedUnreachable { is_broker_running: runs, ..advertised }))
             }
@@ -240,8 +244,8 @@ impl Client {
         }
     }
 
-    /// Returns whether it is time to remove connections that were closed for being idle. Otherwise they would stay in
-    /// the map as long as their pool exists.
+    /// Returns whether it is time to remove closed connections from `channels`. Without this periodic cleanup, a
+    /// connection that was closed for being idle would stay in the map as long as its pool exists.
     fn is_cleanup_due(&self) -> bool {
         let mut swept_at = self.inner.last_cleanup_at.lock();
         let is_due = self.inner.options.channel.idle_max.is_some_and(|idle_max| swept_at.elapsed() >= idle_max);
@@ -251,8 +255,9 @@ impl Client {
         is_due
     }
 
-    /// Connects to a broker at its advertised address. An address that has never been reached may be misconfigured, so
-    /// this warns early, because retries continue for as long as a broker restart may take.
+    /// Connects to a broker at its advertised address. Logs a warning early if that address has never been reached,
+    /// because it may be misconfigured. Without the warning, the client would retry silently for as long as a broker
+    /// restart can take.
     fn connect_to<'a>(
         &'a self,
         metadata: &'a ClusterMetadata,
@@ -290,7 +295,8 @@ impl Client {
             Err(ChannelError::Connect { reason, .. }) if !was_reached => {
                 Err(Error::AdvertisedUnreachable(advertised(reason)))
             }
-            // Another service may be listening there and speaking a different protocol.
+            // The connection was accepted and then closed. A service other than a Kafka broker may be listening at the
+            // advertised address.
             Err(ChannelError::Closed { reason, .. }) if !was_reached => {
                 Err(Error::AdvertisedUnreachable(advertised(format!("no broker responded at that address: {reason}"))))
             }
@@ -356,8 +362,9 @@ impl Client {
         Err(Error::Unreachable { bootstrap: self.inner.bootstrap.join(","), last_error })
     }
 
-    /// Drops the shared connections so that later admin requests open new ones. An abandoned request would block them
-    /// on the old connections.
+    /// Drops the connections of the shared pool, so that later admin requests open new ones. Call this after abandoning
+    /// a request, because a broker responds in order and the abandoned request would block later requests on the same
+    /// connection.
     pub(crate) async fn reset_shared_channels(&self) {
         self.inner.channels.lock().await.retain(|(pool, _), _| *pool != PoolId::SHARED);
     }
@@ -428,7 +435,8 @@ impl Client {
         let response = frame.decode()?;
         Error::check("cannot describe the cluster", response.error_code, None)?;
         let mut shared = self.inner.metadata.lock();
-        // Clones only if a reader holds a snapshot, because a cluster may have very many topics.
+        // Update the metadata in place, because copying it is expensive in a cluster with many topics. `make_mut`
+        // clones it only if a reader still holds a snapshot.
         let metadata = Arc::make_mut(&mut *shared);
         let failed = metadata.update(response, topics.is_none());
         metadata.source_address = channel.address().to_string();
@@ -463,8 +471,8 @@ impl Client {
     /// # Errors
     /// Fails if the topic does not exist or is not available in time.
     pub async fn refresh_topic(&self, topic: &str, create: bool) -> Result<TopicMetadata, Error> {
-        // A loop instead of an async closure: the producer's task must be `Send`, which cannot yet be proven for async
-        // closures.
+        // Use an explicit retry loop instead of passing an async closure. The producer's task must be `Send`, and the
+        // compiler cannot yet prove that for async closures.
         let mut retry = self.retry();
         loop {
             match self.try_refresh_topic(topic, create).await {

@@ -111,8 +111,8 @@ struct Assigned {
     is_paused: bool,
     /// Incremented when the position is reset, which invalidates fetches in flight.
     generation: u64,
-    /// The topic ID and the highest leader epoch that a fetch was sent with. Metadata from a lagging broker may name an
-    /// earlier leader, which lacks the newest records (KIP-320).
+    /// The topic ID and the highest leader epoch with which this partition has been fetched. Used to ignore stale
+    /// metadata from a lagging broker, which may name a former leader that lacks the newest records (KIP-320).
     latest_leader_epoch: (Uuid, i32),
 }
 
@@ -122,8 +122,9 @@ impl Assigned {
     }
 }
 
-/// The state of a partition when a fetch was sent. The response applies only while the state is still the same: after
-/// a leader change, fetches to the old and the new leader can be in flight for the same position.
+/// A snapshot of a partition's state at the time a fetch was sent. The response is applied only if the state is
+/// unchanged, because after a leader change, fetches for the same position can be in flight to both the old and the new
+/// leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FetchState {
     position: i64,
@@ -136,7 +137,8 @@ struct Fetched {
     node: i32,
     requested: BTreeMap<Key, FetchState>,
     ids: BTreeMap<Uuid, Arc<str>>,
-    /// The response, or `None` if this was a shared idle wait.
+    /// The fetch response, or `None` if the consumer sent no fetch of its own and only waited for the client's shared
+    /// long poll to report new data.
     response: Result<Option<ResponseFrame<FetchRequest<'static>>>, Error>,
 }
 
@@ -167,11 +169,13 @@ pub struct Consumer {
     assigned: BTreeMap<Key, Assigned>,
     in_flight: JoinSet<Fetched>,
     busy_nodes: BTreeSet<i32>,
-    /// Number of responses per broker that may have hit the size limit. Used to rotate the partition order.
+    /// For each broker, the number of fetch responses that may have reached the size limit. This count determines how
+    /// far the partition order is rotated in the next fetch to that broker.
     full_response_counts: BTreeMap<i32, usize>,
     /// Brokers whose last response had no records.
     idle_nodes: BTreeSet<i32>,
-    /// Shared waits on idle brokers. Dropping one ends it, and that broker is fetched from again.
+    /// This consumer's registrations in the client's shared long poll, by broker. Dropping a registration ends the
+    /// wait, and the consumer then fetches from that broker again.
     idle_waits: BTreeMap<i32, IdleWaitRegistration>,
     generation_counter: u64,
     /// Records that have been fetched but not yet returned.
@@ -343,8 +347,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Records the leader epoch that the client's metadata has for a partition. Returns false if the consumer has
-    /// already used a later one.
+    /// Records the leader epoch that the client's metadata has for a partition. Returns false if that metadata is
+    /// stale, meaning that the consumer has already fetched with a later epoch.
     fn try_update_leader_epoch(&mut self, key: &Key) -> bool {
         let metadata = self.client.metadata();
         let Some(assigned) = self.assigned.get_mut(key) else { return true };
@@ -352,7 +356,8 @@ impl Consumer {
             return true;
         };
         let (topic_id, epoch) = assigned.latest_leader_epoch;
-        // A re-created topic starts again at epoch 0, and brokers before Kafka 2.1 report no epoch.
+        // A lower epoch means stale metadata, with two exceptions: a re-created topic (which has a new ID) starts again
+        // at epoch 0, and brokers before Kafka 2.1 report no epoch.
         let is_stale = topic.id == topic_id && (0..epoch).contains(&partition.leader_epoch);
         if !is_stale {
             assigned.latest_leader_epoch = (topic.id, partition.leader_epoch);
@@ -388,14 +393,15 @@ impl Consumer {
         });
     }
 
-    /// Returns a future that completes when an idle broker has new data, if this consumer is part of the shared long
-    /// poll.
+    /// Registers this consumer in the client's shared long poll on a broker. Returns a future that completes when the
+    /// broker has new data, or `None` if the consumer must send its own fetch.
     fn join_shared_poll(
         &mut self,
         node: i32,
         positions: &BTreeMap<Key, i64>,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        // A paused or backing-off partition may need fetching again at any moment.
+        // Do not rely on the shared long poll while any partition is paused or in backoff, because that partition may
+        // need to be fetched again at any moment.
         let needs_own_fetch = |assigned: &Assigned| assigned.is_paused || assigned.retry_at.is_some();
         let is_idle = self.idle_nodes.contains(&node) && !self.assigned.values().any(needs_own_fetch);
         if !(self.options.shared_long_poll && is_idle) {
@@ -513,7 +519,8 @@ impl Consumer {
                 assigned.retry_at = Some(Instant::now() + INITIAL_BACKOFF);
             }
         }
-        // The new leader may be a broker with a shared wait in progress.
+        // Cancel all shared waits, because a partition's new leader may be a broker that this consumer is waiting on
+        // instead of fetching from.
         self.idle_waits.clear();
     }
 }
@@ -551,8 +558,8 @@ pub(crate) fn fetch_topics(
     (topics, ids)
 }
 
-/// Rotates the partition order on each turn. A broker fills its response in request order, so later partitions would
-/// starve while earlier ones have records (KIP-74).
+/// Rotates the order of topics and partitions in a fetch request by `rotation` steps. A broker fills its response in
+/// request order, so with a fixed order the later partitions would starve while the earlier ones have records (KIP-74).
 fn rotate_partitions(topics: &mut [FetchTopic<'_>], rotation: usize) {
     let count = topics.len().max(1);
     topics.rotate_left(rotation % count);

@@ -27,7 +27,8 @@ impl Client {
             CoordinatorKind::Transactions => (1, "transactional id"),
         };
         let channel = self.any_channel().await?;
-        // Version 0 supports only groups.
+        // FindCoordinator version 0 can look up only group coordinators, so a transaction coordinator lookup needs at
+        // least version 1.
         let version = channel.negotiate::<FindCoordinatorRequest<'_>>(i16::from(key_type)..=i16::MAX)?;
         let mut request = FindCoordinatorRequest { key_type, ..FindCoordinatorRequest::default() };
         if version >= BATCHED_KEYS_MIN_VERSION {

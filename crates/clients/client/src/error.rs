@@ -102,8 +102,8 @@ impl Error {
         }
     }
 
-    /// Returns whether the broker supports no version of the API that this client does, because it is older or a
-    /// different implementation.
+    /// Returns whether the request failed because the broker and this client have no version of the API in common. This
+    /// happens if the broker is older or is a different Kafka implementation.
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Error::Channel(ChannelError::UnsupportedVersion { .. }))
@@ -113,8 +113,8 @@ impl Error {
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
-            // NOT_CONTROLLER, returned for an admin request to a former controller, is the one retriable code that
-            // Kafka does not mark as such.
+            // Kafka does not mark NOT_CONTROLLER as retriable, but it only means that an admin request went to a former
+            // controller, so a retry can succeed.
             Error::Broker { code, .. } => code.is_retriable() || *code == ErrorCode::NotController,
             Error::Channel(error) => {
                 matches!(
@@ -135,7 +135,7 @@ mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
     #[test]
-    fn only_unsupported_version_channel_error_is_unsupported() {
+    fn is_unsupported_is_true_only_when_client_and_broker_share_no_api_version() {
         let (address, api) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 9092)), "DescribeQuorum");
         let (broker_versions, client_versions) = ("no version of it".to_owned(), "0 to 2".to_owned());
         assert!(

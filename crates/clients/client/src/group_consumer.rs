@@ -1,7 +1,8 @@
 //! Group consumer: reads the partitions assigned by a consumer group and commits offsets.
 //!
-//! The only assignor is `range`, the Java client's first default. [`GroupConsumer::poll`] sends the heartbeats: if it
-//! is not called within the session timeout, the member loses its partitions and the next call reports that.
+//! The only supported assignor is `range`, which is first in the Java client's default list. Heartbeats are sent from
+//! [`GroupConsumer::poll`]. If you do not call it within the session timeout, the member loses its partitions, and the
+//! next call reports the loss.
 
 use crate::admin::{Admin, CommittedOffset, TopicPartition};
 use crate::client::Client;

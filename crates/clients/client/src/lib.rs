@@ -67,7 +67,8 @@ pub use producer::{
 pub use share::{AcknowledgeType, ShareConsumer, ShareConsumerOptions, ShareRecords};
 pub use state_topic::{ReplayState, StateTopic, read_state, read_to_end};
 
-// Types of other crates that appear in this crate's API, so that you need only one dependency.
+// Re-export the types from other crates that appear in this crate's API, so that users need to depend only on this
+// crate.
 pub use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, ResponseFrame};
 pub use protocol;
 pub use record::{Codec, Compression, Header, HeaderIter, RecordView};

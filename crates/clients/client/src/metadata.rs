@@ -84,7 +84,8 @@ impl ClusterMetadata {
     /// Returns the highest replication factor among the known topics in `topics`.
     #[must_use]
     pub fn replication_factor<'t>(&self, topics: impl IntoIterator<Item = &'t str>) -> Option<i16> {
-        // A partition that is being reassigned lists both its old and its new replicas.
+        // Use the smallest replica count among a topic's partitions, because a partition that is being reassigned lists
+        // both its old and its new replicas.
         let of_topic = |name| self.topics.get(name)?.partitions.iter().map(|partition| partition.replicas.len()).min();
         topics.into_iter().filter_map(of_topic).max().and_then(|factor| i16::try_from(factor).ok())
     }

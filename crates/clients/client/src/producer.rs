@@ -1,11 +1,15 @@
 //! Producer: batches records by partition, sends them to the leaders with several requests in flight, and retries in
 //! order.
 //!
-//! Invariants: a partition's batches are appended in record order, even across retries; memory is bounded; an
-//! idempotent producer appends nothing twice. After an error that makes ordering impossible to guarantee (a batch that
-//! can be neither appended nor skipped), the producer enters a fatal state and every call returns that error. The user
-//! decides whether to create a new one. If a leader has lost acknowledged records in an unclean election, a
-//! non-transactional producer logs a warning and continues.
+//! The producer guarantees the following:
+//! - A partition's batches are appended in record order, even across retries.
+//! - Memory use is bounded.
+//! - An idempotent producer never appends a record twice.
+//!
+//! If a batch can be neither appended nor skipped, ordering can no longer be guaranteed. The producer then enters a
+//! fatal state in which every call returns that batch's error, and you must decide whether to create a new producer. If
+//! a leader has lost acknowledged records in an unclean election, a non-transactional producer logs a warning and
+//! continues.
 
 mod accumulator;
 mod partitioner;
@@ -36,9 +40,9 @@ use types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 pub enum Acks {
     /// No acknowledgment: the outcome is unknown.
     None,
-    /// The leader.
+    /// The partition leader must acknowledge the record (`acks=1`).
     Leader,
-    /// All in-sync replicas.
+    /// All in-sync replicas must acknowledge the record (`acks=all`).
     All,
 }
 
@@ -126,7 +130,8 @@ pub struct RecordMetadata {
     pub offset: i64,
 }
 
-/// A handle to the outcome of a buffered record. It is safe to drop: [`Producer::flush`] also reports the first error.
+/// A handle for waiting on the outcome of a record that was passed to the producer. You can drop it without missing a
+/// failure, because [`Producer::flush`] also reports the first error.
 #[derive(Clone)]
 pub struct Delivery {
     outcome: Arc<BatchOutcome>,
@@ -145,7 +150,8 @@ impl Delivery {
         Ok(self.record_metadata(base))
     }
 
-    /// Returns the outcome and its completion time without waiting, or `None` if it is still pending.
+    /// Returns the record's outcome and the time at which its batch completed, or `None` if the record is still
+    /// pending. Does not wait.
     ///
     /// # Errors
     ///
@@ -167,7 +173,7 @@ impl Delivery {
     }
 }
 
-/// State that the producer's handle and its sender share.
+/// The state shared between the `Producer` and its background sender task.
 struct ProducerShared {
     accumulator: Mutex<Accumulator>,
     /// Wakes the sender when a batch is ready or the producer is closing.
@@ -304,7 +310,8 @@ impl Producer {
                 self.shared.accumulator.lock().set_partitions(topic, count)?;
             } else {
                 self.shared.wake_sender.notify_one();
-                // Registered before the lock was taken, so progress in between is not missed.
+                // Wait for buffer space. The `progress` notification was registered before the accumulator was locked,
+                // so a wake-up that happened since then is not missed.
                 progress.await;
             }
         }
@@ -387,7 +394,8 @@ impl Producer {
         self.wait_for_outstanding().await;
         transactions.end(false).await?;
         if !is_complete && transactions.needs_explicit_epoch_bump() {
-            // The broker has a sequence gap in this epoch and would reject later batches.
+            // Some batches were never appended, which leaves a gap in this epoch's sequence numbers. Get a new producer
+            // epoch, because the broker would reject all later batches in the current one.
             transactions.renew().await?;
         }
         self.shared.accumulator.lock().reset_after_transaction(transactions.producer());
@@ -408,14 +416,15 @@ impl Producer {
 
 impl Drop for Producer {
     fn drop(&mut self) {
-        // The sender sends the outstanding records and then exits. Callers that need the outcome must call `flush`
-        // first.
+        // Closing the accumulator makes the sender task send the outstanding records and then exit. To learn the
+        // outcome of those records, call `flush` before dropping the producer.
         self.shared.accumulator.lock().close();
         self.shared.wake_sender.notify_one();
     }
 }
 
-/// Requests a producer ID. Returns `None` if the broker does not support or authorize InitProducerId.
+/// Requests a producer ID. Returns `None` if the broker does not support InitProducerId or the client is not authorized
+/// to use it.
 async fn init_producer_id(client: &Client) -> Result<Option<(ProducerId, ProducerEpoch)>, Error> {
     let request =
         InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: i32::MAX, ..Default::default() };

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, SeededRng, Uuid};
 
-/// The share session epochs that open and close a session.
+/// The special share session epochs: the initial epoch opens a session, and the final epoch closes it.
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 /// First ShareFetch version with the record-limit acquire mode, in which a broker returns no more records than
@@ -31,7 +31,7 @@ const FINAL_EPOCH: i32 = -1;
 const RECORD_LIMIT_MIN_VERSION: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
 
-/// The acknowledge type.
+/// The outcome that a share consumer reports when it acknowledges records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgeType {
     /// The records were processed successfully.
@@ -148,7 +148,8 @@ impl ShareConsumer {
     /// Creates a consumer with dedicated connections on `client`. The first poll joins the group.
     #[must_use]
     pub fn new(client: Client, options: ShareConsumerOptions) -> ShareConsumer {
-        // Member IDs only need to be unique. The hasher's keys are random values from the OS.
+        // A member ID only needs to be unique, so `RandomState`, which is seeded by the OS, is a sufficient source of
+        // randomness.
         let seed = RandomState::new().build_hasher().finish();
         ShareConsumer {
             pool: client.new_pool(),
@@ -466,7 +467,8 @@ impl ShareConsumer {
         session.has_in_flight = false;
         let reset_session = |session: &mut Session, error: &Error| {
             tracing::debug!(%error, "resetting the share session with node {}", fetched.node);
-            // Unacknowledged records will be redelivered.
+            // Reset the share session and retry after a backoff. The broker will redeliver any records that were not
+            // acknowledged.
             *session = Session { retry_at: Some(Instant::now() + INITIAL_BACKOFF), ..Session::default() };
         };
         let frame = match fetched.response {
@@ -520,7 +522,7 @@ impl ShareConsumer {
                 }
             }
         }
-        // A fetch without partitions does not show that the broker has no records.
+        // A fetch that requested no partitions always comes back empty, so it must not mark the session as idle.
         session.is_idle &= !fetched.partitions.is_empty();
         Ok(())
     }
@@ -557,8 +559,9 @@ mod tests {
     use std::collections::VecDeque;
     use types::ErrorCode;
 
-    /// The coordinator sends an assignment only once, unless it receives a full heartbeat. The simulator found that a
-    /// member that lost this response never read anything again.
+    /// The coordinator sends an assignment only once, unless it receives a full heartbeat. Regression test for a bug
+    /// found by the simulator: a member that lost the response containing its assignment never consumed any records
+    /// again.
     #[tokio::test]
     async fn sends_full_heartbeat_after_lost_response() {
         let faults = [

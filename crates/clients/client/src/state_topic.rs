@@ -1,6 +1,7 @@
-//! State built by replaying a compacted, single-partition topic that many processes read and write. Each reads to the
-//! end before deciding on a change, so every decision reflects all earlier ones. Writers are responsible for fencing
-//! each other with a shared transactional ID.
+//! Shared state that is stored in a compacted, single-partition topic and rebuilt by replaying that topic.
+//!
+//! Many processes read and write the topic. Each process reads to the end of the topic before it decides on a change,
+//! so every decision reflects all earlier ones. Writers must fence each other by using the same transactional ID.
 
 use crate::{
     Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic, OffsetResetPolicy,
@@ -13,16 +14,19 @@ use std::time::Duration;
 use tokio::sync::watch;
 use types::ErrorCode;
 
-/// The broker config that gives the replication factor of a new state topic. Writers use transactions, so they depend
-/// on that many brokers anyway. The number of live brokers would be too low while the cluster is starting.
+/// The broker config whose value is used as the replication factor of a new state topic. Writers use transactions, so
+/// they already need that many brokers. The number of live brokers is not used because it is too low while the cluster
+/// is starting.
 const REPLICATION_FACTOR: &str = "transaction.state.log.replication.factor";
-/// The replication factor for a client that may not read broker configs, if the cluster has that many brokers.
+/// The replication factor to use if the client is not authorized to read broker configs. It is capped at the number of
+/// brokers.
 const FALLBACK_REPLICATION_FACTOR: usize = 3;
 /// Backoff after an error.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The ListOffsets timestamp for the end of a partition.
 const LATEST: i64 = -1;
-/// Number of recent offsets to remember, used to check whether a record whose response was lost was committed.
+/// How many offsets of recently applied records are remembered. A writer that lost a response uses them to check
+/// whether its record was committed.
 const MAX_RECENT_OFFSETS: usize = 4096;
 
 /// State that is built by replaying the topic's records.
@@ -63,7 +67,8 @@ impl StateTopic {
         &self.client
     }
 
-    /// Subscribes to the offset after the last applied record, which changes with the state.
+    /// Returns a receiver for the read position (the offset after the last applied record). Watch it to learn when the
+    /// state changes.
     #[must_use]
     pub fn watch_position(&self) -> watch::Receiver<i64> {
         self.position.subscribe()

@@ -52,7 +52,7 @@ pub(crate) struct Partition {
     pub(crate) end: i64,
     pub(crate) aborted: Vec<AbortedTransaction>,
     pub(crate) is_leaderless: bool,
-    /// How often the leader has changed. It alternates between brokers 1 and 2, which share one address.
+    /// The number of leader changes so far. Leadership alternates between brokers 1 and 2, which share one address.
     pub(crate) leader_change_count: i32,
     /// The next expected sequence number, by producer ID and epoch.
     next_sequence: BTreeMap<(i64, i16), i32>,
@@ -387,7 +387,7 @@ pub(crate) async fn with_broker(
     let local = tokio::task::LocalSet::new();
     let mut state = State::default();
     state.partitions.resize_with(partitions, Partition::default);
-    // Topics have no IDs here, so responses identify them by name.
+    // The mock broker does not assign topic IDs, so its responses identify topics by name.
     prepare(&mut state);
     let broker = Rc::new(Broker { state: RefCell::new(state), address: RefCell::new(None) });
     let run = async {

@@ -43,7 +43,7 @@ fn main() {
     let value = [b'x'; 100];
     let mut written = 0;
     let mut feed = |topic: usize, number: u64| {
-        // A factor coprime to the key count visits all keys in scrambled order.
+        // Multiplying by a number that is coprime to the key count visits every key, in a scrambled order.
         let key = format!("key-{:06}", number * 77_773 % KEYS);
         let timestamp = Timestamp(i64::try_from(number / 100).expect("the timestamp should fit in an i64"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(&value[..]), Headers::NONE);

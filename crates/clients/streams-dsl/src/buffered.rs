@@ -22,7 +22,8 @@ pub(crate) struct BufferedChange {
 
 /// The length that encodes null.
 const NULL: i32 = -1;
-/// The length that means "same as the previous value".
+/// A special length value which means that this field equals the previously encoded value, so its bytes are not
+/// repeated.
 const SAME_AS_PRIOR: i32 = -2;
 
 impl BufferedChange {

@@ -50,7 +50,7 @@ impl Datum for Vec<u8> {
 
 macro_rules! number {
     ($($number:ty)*) => {$(
-        /// Big-endian, as Kafka's serializers write it.
+        /// Encodes numbers in big-endian byte order, as Kafka's serializers do.
         impl Datum for $number {
             fn encode(&self, bytes: &mut Vec<u8>) {
                 bytes.extend_from_slice(&self.to_be_bytes());
@@ -121,7 +121,8 @@ pub trait Key: Clone + Send + Sync + 'static {}
 
 impl<K: Clone + Send + Sync + 'static> Key for K {}
 
-/// A key encoding that the type alone does not determine. For example, a windowed key needs the window size.
+/// Encodes and decodes keys whose format depends on more than their Rust type. For example, a windowed key also needs
+/// the window size.
 pub(crate) trait KeyCodec<K>: Send + Sync {
     fn encode(&self, key: &K, bytes: &mut Vec<u8>);
     fn decode(&self, bytes: &[u8]) -> Result<K, DeserializationError>;

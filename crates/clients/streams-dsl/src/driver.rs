@@ -25,7 +25,7 @@ pub struct TestRecord {
     pub key: Option<Vec<u8>>,
     /// The value.
     pub value: Option<Vec<u8>>,
-    /// The timestamp, or [`Timestamp::NONE`] if it was left to the producer.
+    /// The record's timestamp, or [`Timestamp::NONE`] if the topology leaves it to the producer to assign one.
     pub timestamp: Timestamp,
     /// The headers.
     pub headers: Headers,
@@ -113,15 +113,15 @@ impl TestDriver {
         driver
     }
 
-    /// Enables the record cache: a changed table row is emitted once per input record, as an application with a cache
-    /// emits it once per commit.
+    /// Enables the record cache, so that each changed table row is emitted only once per input record. A real
+    /// application with a cache emits a changed row once per commit, and the driver commits after every record.
     pub fn enable_record_cache(&mut self) {
         self.tasks.values_mut().for_each(Task::enable_record_cache);
         self.cache_enabled = true;
     }
 
-    /// Makes the driver process each record twice and abort the first attempt, as after a failed transaction. The
-    /// results should not change; they do if a processor keeps state outside its stores.
+    /// Makes the driver process each record twice and abort the first attempt, which simulates a failed transaction.
+    /// Use it to detect processors that keep state outside their stores, because only then do the results change.
     pub fn abort_first_attempts(&mut self) {
         self.abort_first_attempt = true;
     }
@@ -264,7 +264,8 @@ impl TestDriver {
         Ok(())
     }
 
-    /// Chooses a partition. Any function of the key works, because the driver is the only producer.
+    /// Returns the partition for a key. The mapping does not have to match Kafka's partitioner, because the driver is
+    /// the only producer.
     fn partition_for_key(&self, key: Option<&[u8]>) -> PartitionId {
         let hash = hash128(key.unwrap_or_default());
         PartitionId(i32::from(hash[0]) % self.partitions)

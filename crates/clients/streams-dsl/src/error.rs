@@ -5,8 +5,8 @@ use crate::datum::DeserializationError;
 /// The reason why a task cannot process a record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TaskError {
-    /// The record cannot be decoded as the types that the topology expects. No state was changed, and the record may be
-    /// skipped.
+    /// The input record cannot be decoded as the types that the topology expects. No state was changed, so it is safe
+    /// to skip the record.
     #[error("cannot decode a record: {0}")]
     Record(DeserializationError),
     /// A stored row cannot be decoded. The type's encoding has changed since it was written, or the store is corrupt.
@@ -16,7 +16,7 @@ pub enum TaskError {
     /// the record must not be skipped.
     #[error("a record is temporarily unreadable: {0}")]
     Unavailable(String),
-    /// A result cannot be written. No state was changed.
+    /// An output record cannot be written. No state was changed.
     #[error("cannot write a result: {0}")]
     Result(String),
 }

@@ -71,5 +71,6 @@ pub use task::{GlobalStores, Task};
 pub use topology::{Store, Subtopology, Topology};
 pub use window::{EmitStrategy, JoinWindows, SessionWindows, SlidingWindows, TimeWindows, Windowed};
 
-// Types of other crates that appear in this crate's API, so that you need only one dependency.
+// Re-export the types from other crates that appear in this crate's API, so that you do not have to depend on those
+// crates.
 pub use types::{Offset, PartitionId, Timestamp};

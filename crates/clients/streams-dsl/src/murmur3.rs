@@ -55,7 +55,7 @@ mod tests {
 
     /// The expected values were taken from topics written by Kafka Streams 4.4.0.
     #[test]
-    fn hashes_match_kafka_streams() {
+    fn murmur3_hashes_match_kafka_streams() {
         let hash = |text: &str| format!("{:032x}", u128::from_be_bytes(hash128(text.as_bytes())));
         assert_eq!(hash("x,p"), "984ce0610f1fa11961a098b7e1e49a22");
         assert_eq!(hash("y,p"), "369a5ce58c3041fa67bf43fd05a869dd");

@@ -10,7 +10,8 @@ use types::Timestamp;
 #[derive(Debug)]
 pub struct PartitionGroup<P, R> {
     queues: BTreeMap<P, VecDeque<(Timestamp, R)>>,
-    /// A binary heap of the non-empty partitions, ordered by the timestamp of their first record.
+    /// A binary heap of the partitions that have buffered records, ordered by the timestamp of each partition's first
+    /// record.
     heap: Vec<(Timestamp, P)>,
 }
 

@@ -60,8 +60,8 @@ pub(crate) struct Change<'a, K, V> {
     pub(crate) key: &'a K,
     /// The new value, or `None` if the row was deleted.
     pub(crate) new: Option<&'a V>,
-    /// The old value. Also `None` if no downstream operator requested old values, which changes the behavior of some
-    /// operators, as in Kafka Streams.
+    /// The row's previous value, or `None` if it had none. It is also `None` if no downstream operator asked for old
+    /// values. As in Kafka Streams, some operators behave differently when old values are not sent.
     pub(crate) old: Option<&'a V>,
     /// False for an out-of-order update of a versioned table, which does not change the latest row.
     pub(crate) is_latest: bool,

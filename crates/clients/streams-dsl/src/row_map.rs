@@ -1,7 +1,8 @@
-//! In-memory map of changed rows: a hash table over a single buffer.
+//! An in-memory map of changed rows, implemented as a hash table that points into a single byte buffer.
 //!
-//! Most stores are read only by key, so a row costs one hash and no allocation. The keys are sorted on the first range
-//! query and kept sorted afterwards. The hash table's order is never exposed.
+//! Most stores are only read by key, so this layout makes a row cost one hash computation and no allocation of its own.
+//! A sorted index of the keys is built on the first range query and maintained afterwards. The hash table's iteration
+//! order is never exposed.
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -14,7 +15,8 @@ use std::sync::OnceLock;
 const HEADER_BYTES: usize = 12;
 /// The value length that marks a deleted row.
 const DELETED: u32 = u32::MAX;
-/// The value length that marks a row that outgrew its capacity and was moved later in the buffer.
+/// A special value length that marks a stale copy of a row. The row outgrew its reserved space and was moved to a later
+/// position in the buffer.
 const MOVED_MARKER: u32 = u32::MAX - 1;
 /// Approximate memory use of one key in the sorted index.
 const SORTED_KEY_BYTES: usize = 96;
@@ -25,7 +27,7 @@ pub struct RowMap {
     buffer: Vec<u8>,
     /// The offset of each row in the buffer.
     row_offsets: HashTable<usize>,
-    /// Bytes of the buffer that moved rows have left behind.
+    /// The number of bytes in the buffer that are wasted on stale copies of rows that were moved.
     unused_bytes: usize,
     sorted_keys: OnceLock<BTreeSet<Bytes>>,
     hasher: RandomState,
@@ -89,7 +91,8 @@ impl RowMap {
         }
     }
 
-    /// Iterates over the rows in buffer order, which is insertion order for rows whose values never grew.
+    /// Iterates over the rows in the order in which they are stored in the buffer. This is insertion order, except for
+    /// rows that were moved because their value grew.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let mut next = 0;
         let starts = std::iter::from_fn(move || {
@@ -171,7 +174,8 @@ fn overwrite(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
     true
 }
 
-/// An in-memory key or value. Most are short enough to be stored inline, so a search follows no pointers.
+/// A key or value held in memory. Most are short enough to be stored inline, which avoids a pointer dereference per
+/// comparison during a search.
 pub type Bytes = smallvec::SmallVec<[u8; 32]>;
 
 #[cfg(test)]
@@ -180,9 +184,10 @@ mod tests {
     use std::collections::BTreeMap;
     use std::ops::Bound;
 
-    /// Values shrink, grow and are deleted at random. Range queries start only in the second half.
+    /// Applies random inserts, resizes and deletes to a `RowMap` and a `BTreeMap`, and compares them. Range queries
+    /// start halfway through, so the map is tested both without and with its sorted index.
     #[test]
-    fn matches_btree_map() {
+    fn row_map_matches_btree_map_under_random_updates() {
         let (mut rows, mut map, mut seed) = (RowMap::default(), BTreeMap::new(), 1_u32);
         for step in 0..4_000_u32 {
             seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -201,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn growing_row_wastes_little_memory() {
+    fn repeatedly_growing_a_value_keeps_memory_use_bounded() {
         let mut rows = RowMap::default();
         for length in 0..1_000 {
             rows.insert(b"list", Some(&vec![7; length]));

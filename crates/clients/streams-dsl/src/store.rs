@@ -122,14 +122,14 @@ impl Rows {
         self.changes.rows.insert_parts(key, parts);
     }
 
-    /// Deletes all rows below `floor`. The floor never decreases.
+    /// Deletes all rows whose keys sort before `floor`. A `floor` lower than that of an earlier call has no effect.
     pub(crate) fn delete_below(&mut self, floor: &[u8]) {
         if floor > &self.changes.deleted_below[..] {
             self.changes.deleted_below = floor.to_vec();
         }
     }
 
-    /// Returns the first row within the lower bound `from`.
+    /// Returns the row with the lowest key that satisfies the lower bound `from`.
     pub(crate) fn first_from(&self, from: Bound<&[u8]>) -> Option<Row> {
         self.scan(from).next().map(|(key, value)| (key.into_owned(), value.into_owned()))
     }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_below_floor_stay_deleted_after_commit() {
+    fn rows_removed_by_delete_below_stay_deleted_after_commit() {
         let mut rows = Rows::new(Box::new(MemoryStore::default()));
         for key in 0..10 {
             rows.put(&[key], Some(&[&[key]]));

@@ -1,8 +1,8 @@
-//! A task: a state machine that processes one partition number of one subtopology.
+//! A task: a state machine that runs one subtopology for one partition of each of its input topics.
 //!
-//! It processes one record at a time and puts all resulting records in its [`Output`]. It reads no clock or topic, and
-//! keeps no state outside its stores and clocks. An application can therefore run many tasks, commit them together, and
-//! resume from the last commit after an abort.
+//! A task processes one record at a time and puts all resulting records in its [`Output`]. It performs no I/O and never
+//! reads the system time. Its only state is its stores and the timestamps that its operators track. An application can
+//! therefore run many tasks, commit them together, and resume from the last commit after an abort.
 
 use crate::Topology;
 use crate::datum::DeserializationError;
@@ -65,7 +65,7 @@ impl GlobalStores {
     }
 }
 
-/// The processors of a sub-topology for one partition number of its topics.
+/// Runs the processors of one subtopology for one partition of each of its input topics.
 pub struct Task {
     topology: Arc<Topology>,
     subtopology: usize,
@@ -94,7 +94,8 @@ impl Task {
         clocks: &[i64],
         mut open: impl FnMut(&str) -> Box<dyn StateStore>,
     ) -> Task {
-        // Ignore clocks that were saved by a different topology.
+        // If the number of saved timestamps differs from what this topology tracks, they were saved by a different
+        // topology, so discard them.
         let clocks =
             if clocks.len() == topology.clock_count { clocks.to_vec() } else { vec![-1; topology.clock_count] };
         let mut task = Task {
@@ -193,8 +194,8 @@ impl Task {
         Ok(())
     }
 
-    /// Returns the node with the earliest due punctuation, if any, and reschedules it. Missed intervals are coalesced
-    /// into one call.
+    /// Returns the node with the earliest due punctuation, if any, and schedules that node's next punctuation. Several
+    /// missed intervals result in a single call.
     fn take_due_punctuation(&mut self, by: PunctuationType, now: Timestamp) -> Option<usize> {
         let topology = &self.topology;
         let mine = topology.schedules.iter().filter(|scheduled| {
@@ -299,8 +300,8 @@ impl Task {
         self.create_operators();
     }
 
-    /// Returns the changelog of each store as its index in [`Topology::topics`], with the offset of the first record
-    /// not yet in the store.
+    /// Returns one pair per store: the index of its changelog topic in [`Topology::topics`], and the offset of the
+    /// first changelog record that has not been applied to the store.
     pub fn changelog_offsets(&self) -> impl Iterator<Item = (usize, Offset)> {
         let stores = self.topology.stores.iter().zip(&self.stores);
         stores.filter_map(|(spec, rows)| Some((spec.changelog, rows.as_ref()?.changelog())))

@@ -31,7 +31,7 @@ pub struct Topology {
     copartitioned: Vec<BTreeSet<String>>,
 }
 
-/// An independent part of a topology, which runs as one task per partition number.
+/// An independent part of a topology. It runs as one task for each partition of its input topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subtopology {
     /// The source topics, as indexes into [`Topology::topics`].
@@ -42,8 +42,8 @@ pub struct Subtopology {
     pub stores: Vec<Store>,
     /// Groups of [`Subtopology::sources`] that must have the same number of partitions.
     pub copartitioned: Vec<Vec<usize>>,
-    /// Whether it only populates a global table's store. Every instance then reads all partitions, and no task is
-    /// created.
+    /// Whether this subtopology only populates the store of a global table. If so, it has no tasks, and every
+    /// application instance reads all partitions of its topic.
     pub is_global: bool,
 }
 
@@ -95,7 +95,7 @@ impl Topology {
         }))
     }
 
-    /// Returns a copy of this topology that also reads those of `names` that match its patterns.
+    /// Returns a copy of this topology that also reads each topic in `names` that matches one of its source patterns.
     #[must_use]
     pub fn with_matching_topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<Topology> {
         let mut with = self.clone();
@@ -115,7 +115,8 @@ impl Topology {
         self.patterns.keys().copied()
     }
 
-    /// Returns the indexes of the topics that an index stands for: the matches of a pattern, or else the topic itself.
+    /// Returns the indexes of all matching topics if `index` refers to a source pattern. Otherwise returns just
+    /// `index`.
     #[must_use]
     pub fn expand_pattern(&self, index: usize) -> Vec<usize> {
         if !self.patterns.contains_key(&index) {
@@ -132,8 +133,9 @@ impl Topology {
         self.nodes.iter().position(reads).map(|node| self.groups[node])
     }
 
-    /// Returns a record's event time: its timestamp, unless the topic has an extractor. Tasks receive records with this
-    /// time and in this order.
+    /// Returns a record's event time. This is the result of the topic's timestamp extractor if it has one, and
+    /// otherwise the record's timestamp. Tasks use the event time as the record's timestamp, and process records in
+    /// event-time order.
     ///
     /// # Errors
     ///
@@ -154,7 +156,8 @@ impl Topology {
         self.patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(index, _)| *index)
     }
 
-    /// Returns the index that identifies a topic's source: that of its pattern, or else its own.
+    /// Returns the index under which the source node for `topic` is registered. This is the index of the pattern that
+    /// matched the topic, or `topic` itself if the topology names it explicitly.
     pub(crate) fn source_index(&self, topic: usize) -> usize {
         self.pattern_by_topic.get(&topic).copied().unwrap_or(topic)
     }
@@ -172,8 +175,8 @@ impl Topology {
         self.unprefixed_topics[topic].internal
     }
 
-    /// Returns the number of clocks in a task; see [`Task::committed_clocks`](crate::Task::committed_clocks). The first
-    /// one is the stream time.
+    /// Returns how many values (mostly timestamps) each task tracks outside its stores. The first value is the stream
+    /// time. See [`Task::committed_clocks`](crate::Task::committed_clocks).
     #[must_use]
     pub fn clock_count(&self) -> usize {
         self.clock_count
@@ -296,7 +299,8 @@ impl fmt::Display for Topology {
 }
 
 impl Topology {
-    /// Counts a node and its descendants, once for each path that reaches them.
+    /// Returns the number of nodes reachable from `node`, including itself. A node that is reachable by several paths
+    /// is counted once per path.
     fn size(&self, node: usize) -> usize {
         1 + self.nodes[node].children.iter().map(|&child| self.size(child)).sum::<usize>()
     }

@@ -165,9 +165,11 @@ impl JoinWindows {
         JoinWindows { after_ms: millis(after), ..self }
     }
 
-    /// Makes a left or outer join emit an unmatched record immediately, even if a match arrives later. Kafka Streams
-    /// does this for the old `JoinWindows.of`, and ksqlDB for a join without GRACE PERIOD. The grace period becomes one
-    /// day minus the window size.
+    /// Makes a left or outer join emit an unmatched record immediately, without waiting to see whether a match arrives
+    /// later. Also sets the grace period to one day minus the window size.
+    ///
+    /// This is how Kafka Streams behaves with the old `JoinWindows.of`, and how ksqlDB behaves for a join without GRACE
+    /// PERIOD.
     #[must_use]
     pub fn emit_unmatched_eagerly(self) -> JoinWindows {
         const DAY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -200,7 +202,8 @@ pub(crate) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).map_or(DURATION_MAX, |millis| millis.min(DURATION_MAX))
 }
 
-/// The Kafka Streams format of a time-windowed key: key, start. The end is derived from the size.
+/// Encodes time-windowed keys in the Kafka Streams format: the record key followed by the window start. The window end
+/// is not stored, because it follows from the window size.
 struct TimeWindowKeys<K> {
     keys: SharedKeyCodec<K>,
     size_ms: i64,
@@ -219,7 +222,7 @@ impl<K> KeyCodec<Windowed<K>> for TimeWindowKeys<K> {
     }
 }
 
-/// The Kafka Streams format of a session key: key, end, start.
+/// Encodes session keys in the Kafka Streams format: the record key, the session end and the session start.
 struct SessionKeys<K>(SharedKeyCodec<K>);
 
 impl<K> KeyCodec<Windowed<K>> for SessionKeys<K> {

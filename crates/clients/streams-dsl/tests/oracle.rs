@@ -17,7 +17,8 @@ fn group_by_topic(result: &Json, part: &str) -> BTreeMap<String, Vec<Json>> {
         let topic = record["t"].as_str().expect("each record should have a topic");
         topics.entry(topic.to_owned()).or_default().push(record.clone());
     }
-    // A buffer's changelog records within one commit are unordered, because Kafka Streams iterates over a hash set.
+    // Kafka Streams flushes a suppression buffer by iterating over a hash set, so the changelog records of one commit
+    // have no defined order. Sort them before comparing.
     for (_, records) in topics.iter_mut().filter(|(topic, _)| topic.contains("SUPPRESS")) {
         records.sort_by_key(|record| (record["by"].as_u64(), record["kx"].as_str().map(str::to_owned)));
     }
@@ -54,7 +55,7 @@ fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usi
         if expected["topology"].is_string() && names(&expected) != names(&got) {
             differ.push(format!("{}: names\n{}\n{}", case["id"], expected["topology"], got["topology"]));
         }
-        // A restart resets the count of dropped records.
+        // A restart resets the count of dropped records, so compare the counts only if no restarts were injected.
         if fault != InjectedFault::RestartAfterEachRecord && expected["dropped"] != got["dropped"] {
             differ
                 .push(format!("{}: dropped {} records, expected {}", case["id"], got["dropped"], expected["dropped"]));

@@ -1,4 +1,5 @@
-//! With several partitions, each has its own task, and the results equal those of a single partition.
+//! Tests that a topology produces the same results with several partitions, each with its own task, as with a single
+//! partition.
 
 use std::collections::BTreeMap;
 use thalweg_streams_dsl::{StreamsBuilder, TestDriver, Topology};
@@ -19,7 +20,7 @@ fn latest_values<V: thalweg_streams_dsl::Value>(driver: &mut TestDriver, topic: 
 }
 
 #[test]
-fn results_are_independent_of_partition_count() {
+fn topology_produces_same_results_with_one_or_several_partitions() {
     let topology = Topology::build("rides", rides_topology).expect("the topology should be valid");
     let results = [1, 7].map(|partitions| {
         let mut driver = TestDriver::with_partitions(&topology, partitions);

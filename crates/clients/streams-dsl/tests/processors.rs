@@ -1,11 +1,12 @@
-//! Processor state belongs in a store. These tests show that the driver exposes state kept elsewhere, so the abort and
-//! restart tests would detect it too.
+//! Tests that the test driver's simulated aborts and restarts detect a processor that keeps state outside its stores.
+//! This shows that other abort and restart tests would catch the same mistake.
 
 use thalweg_streams_dsl::{
     KeyValueStore, Processor, ProcessorContext, Record, StreamsBuilder, TaskError, TestDriver, Topology,
 };
 
-/// Numbers all events, keeping the counter in a field or in a store.
+/// A processor that assigns consecutive numbers to events. It keeps its counter either in a struct field or in a state
+/// store.
 struct NumberingProcessor {
     field_counter: i64,
     store_counter: Option<KeyValueStore<String, i64>>,
@@ -47,7 +48,7 @@ fn run_numbering_processor(has_store: bool, inject_fault: impl Fn(&mut TestDrive
 }
 
 #[test]
-fn store_state_survives_aborts_and_restarts() {
+fn processor_state_kept_in_store_survives_aborts_and_restarts() {
     assert_eq!(run_numbering_processor(true, TestDriver::abort_first_attempts), [1, 2, 3]);
     assert_eq!(
         run_numbering_processor(true, |driver| driver.restart().expect("the changelog should decode")),
@@ -56,7 +57,7 @@ fn store_state_survives_aborts_and_restarts() {
 }
 
 #[test]
-fn field_state_is_lost_on_abort_and_restart() {
+fn processor_state_kept_in_struct_field_is_lost_on_abort_or_restart() {
     assert_eq!(run_numbering_processor(false, |_| ()), [1, 2, 3]);
     assert_eq!(run_numbering_processor(false, TestDriver::abort_first_attempts), [1, 1, 1]);
     assert_eq!(

@@ -7,7 +7,7 @@ use thalweg_streams_dsl::{
 use types::Timestamp;
 
 fn sum_topology(builder: &StreamsBuilder) {
-    // The maximum duration must not cause an overflow.
+    // Use the largest possible grace period to check that it does not cause an arithmetic overflow.
     let windows = TimeWindows::of_size(Duration::from_secs(1)).grace(Duration::MAX);
     let amounts = builder.stream::<String, i64>("amounts").group_by_key();
     amounts.windowed_by(windows).reduce(|sum, amount| sum + amount, "sums").to_stream().to("out");

@@ -85,7 +85,7 @@ fn subtopology_lists_sources_sinks_and_stores() {
 }
 
 #[test]
-fn pattern_reads_matching_topics_not_named_in_topology() {
+fn pattern_subscription_skips_topics_that_topology_names_explicitly() {
     let topology = Topology::build("app", |builder| {
         builder
             .stream_matching::<String, String>("clicks-.*")
@@ -131,7 +131,7 @@ fn timestamp_extractor_takes_time_from_value() {
 }
 
 #[test]
-fn timestamp_extractor_for_unread_topic_is_rejected() {
+fn timestamp_extractor_is_rejected_if_its_topic_is_not_a_source() {
     let built = Topology::build("app", |builder| {
         builder.timestamp_extractor("out", |millis: &i64, _| *millis);
         builder.stream::<String, i64>("in").to("out");

@@ -25,7 +25,8 @@ fn eos_topology(builder: &StreamsBuilder) {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let bootstrap = std::env::args().nth(1).ok_or_else(|| Error::Invalid("usage: eos BOOTSTRAP".to_owned()))?;
-    // The verifier expects one result per record, and looks up the application as a consumer group.
+    // Disable the cache because the system test's verifier expects one result per input record. Use the classic
+    // protocol because the verifier looks up the application as a consumer group.
     let options = StreamsOptions {
         cache_entries_max: 0,
         group_protocol: GroupProtocol::Classic,

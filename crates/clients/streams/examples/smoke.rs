@@ -12,7 +12,7 @@ const END: i32 = i32::MAX;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 fn is_result<K: AsRef<str>>(key: Option<&K>) -> bool {
-    // The driver uses this key to advance stream time.
+    // Drop records with the key `flush`, which the system test's driver sends only to advance stream time.
     key.is_some_and(|key| key.as_ref() != "flush")
 }
 
@@ -31,8 +31,8 @@ fn write_unwindowed<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) 
     results.filter(|key, _| is_result(key)).to(topic);
 }
 
-/// Placeholder for the Java application's print operators. It keeps the generated store names identical, so that either
-/// application can resume where the other stopped.
+/// Adds a no-op operator where the Java application has a print operator. This keeps the generated store names
+/// identical in both applications, so that either can resume where the other stopped.
 fn add_print_placeholder<K: Key, V: Send + Sync + 'static>(stream: &KStream<K, V>) {
     stream.for_each(|_, _| {});
 }

@@ -1,9 +1,9 @@
-//! Counts words: lines go in, and each word comes out with its count.
+//! Example application that reads lines of text and outputs a running count for each word.
 
 use thalweg_streams::dsl::StreamsBuilder;
 use thalweg_streams::{App, Error, StreamsOptions};
 
-/// The topology.
+/// Defines the word count topology.
 pub fn word_count(builder: &StreamsBuilder) {
     let lines = builder.stream::<String, String>("lines");
     let words = lines.flat_map_values(|_, line| line.split_whitespace().map(str::to_lowercase).collect::<Vec<_>>());

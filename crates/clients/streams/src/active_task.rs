@@ -94,7 +94,7 @@ pub(crate) struct InputPartition {
     fetch_position: i64,
     /// The group's committed offset, or 0 if there is none. A restart resumes here.
     pub(crate) committed: i64,
-    /// Whether everything available on the broker has been fetched.
+    /// Whether the consumer has fetched all records that are currently available in this partition.
     pub(crate) is_at_end: bool,
     pub(crate) is_paused: bool,
 }
@@ -126,7 +126,8 @@ impl InputPartition {
 
     /// Returns the offset to commit.
     pub(crate) fn committable_offset(&self) -> i64 {
-        // The last record may be followed by a transaction marker, which the commit should skip.
+        // If all fetched records have been processed, commit the fetch position, so that the commit also skips any
+        // transaction marker after the last record.
         if self.buffered_records == 0 { self.fetch_position } else { self.next }
     }
 }
@@ -186,8 +187,8 @@ impl ActiveTask {
         Ok(())
     }
 
-    /// Returns whether the next record in timestamp order is known: every input has buffered records or is at its end
-    /// (`max.task.idle.ms=0`).
+    /// Returns whether the task can choose its next record in timestamp order. That requires every input partition to
+    /// have buffered records or to be fully fetched (as with `max.task.idle.ms=0`).
     fn is_ready(&self) -> bool {
         self.inputs.iter().all(|input| input.buffered_records > 0 || input.is_at_end)
     }
@@ -255,8 +256,8 @@ impl ActiveTask {
     /// Commits the local state after a successful commit on the cluster.
     pub(crate) fn commit_local_state(&mut self) {
         for (changelog, delivery) in std::mem::take(&mut self.last_changelog_deliveries) {
-            // The broker returns no offset for a duplicate batch. The store then replays those records after a restart,
-            // which is harmless.
+            // The broker returns no offset for a batch that it recognizes as a duplicate. The store's changelog offset
+            // then stays behind, so those records are replayed after a restart, which is harmless.
             if let Some((Ok(at), _)) =
                 delivery.try_result().filter(|(at, _)| at.as_ref().is_ok_and(|at| at.offset >= 0))
             {

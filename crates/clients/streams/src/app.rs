@@ -105,7 +105,8 @@ impl App {
     ///
     /// See [`App::run`].
     pub async fn run_on_current_thread(mut self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        // Classic group members heartbeat infrequently, so even a thousand of them cost very little.
+        // Prefer the classic protocol when applications share a thread. Its members heartbeat infrequently, so even a
+        // thousand of them cost very little.
         if self.options.group_protocol == GroupProtocol::Auto {
             self.options.group_protocol = GroupProtocol::Classic;
         }
@@ -113,8 +114,8 @@ impl App {
         self.run_with_restarts(&client, stop, run).await
     }
 
-    /// Calls `run`, which works until its second argument becomes true. Restarts it whenever the set of topics matching
-    /// the patterns changes.
+    /// Calls `run`, which must keep working until the stop flag passed as its second argument becomes true. Whenever
+    /// the set of topics that match the source patterns changes, stops `run` and calls it again.
     async fn run_with_restarts(
         &self,
         client: &Client,
@@ -145,7 +146,8 @@ impl App {
             if is_last {
                 return Ok(());
             }
-            // A handle may keep the old stores open briefly, so they must have no pending writes.
+            // A `Handle` may keep the previous run's stores open for a short time, so flush them now to leave no
+            // pending writes.
             state.stores.flush();
         }
     }
@@ -198,7 +200,8 @@ impl App {
     }
 }
 
-/// The stores are declared first so that they are closed before their directory is unlocked.
+/// The local state of an application: its stores and its state directory. The stores are declared first so that they
+/// are dropped, and thus closed, before the directory is unlocked.
 struct State {
     stores: Arc<Stores>,
     state_dir: Arc<StateDir>,
@@ -214,7 +217,8 @@ mod tests {
         size_of::<F>()
     }
 
-    /// The future must stay small because a node that runs SQL may host a thousand idle applications.
+    /// The future returned by `App::run_on_current_thread` must stay small, because a node that runs SQL queries may
+    /// host a thousand idle applications.
     #[test]
     fn embedded_application_future_is_small() {
         let bytes = size(App::run_on_current_thread);

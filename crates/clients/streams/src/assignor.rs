@@ -1,10 +1,11 @@
-//! Task assignor: distributes an application's tasks evenly among its members, preferring those that have a task's
-//! state.
+//! Task assignor: distributes an application's tasks evenly among the group members, preferring a member that already
+//! has a task's state.
 //!
 //! Other processes may keep standby replicas of the state for immediate failover.
 //!
-//! Each member sends the leader its process ID and the offsets of its local task state. The encoding differs from that
-//! of Kafka Streams. The assignor names differ too, so the coordinator rejects a group that mixes both.
+//! Each member sends the group leader its process ID and the offsets of its local task state. The encoding is not
+//! compatible with Kafka Streams. The assignor name also differs, so the coordinator rejects a group that mixes Thalweg
+//! and Kafka Streams members.
 
 use crate::resolved_topology::ResolvedTopology;
 use crate::task_id::TaskId;
@@ -129,14 +130,14 @@ pub(crate) fn decode_standby_tasks(user_data: &[u8]) -> BTreeSet<TaskId> {
     read(user_data).stored.into_keys().collect()
 }
 
-/// Assigns each task to the member with the most up-to-date state that still has capacity. The remaining tasks go to
-/// the least loaded members.
+/// Distributes `tasks` evenly among `members`. Each task goes to the member with the most up-to-date state for it,
+/// among the members that still have capacity. Tasks that no such member has state for go to the least loaded members.
 fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> {
     if members.is_empty() {
         return members;
     }
     let least = tasks.len() / members.len();
-    // The number of members that get one task more than the minimum.
+    // The tasks may not divide evenly. This is the number of members that get one extra task.
     let mut larger = tasks.len() % members.len();
     let mut rest = Vec::new();
     for task in tasks {
@@ -162,8 +163,8 @@ fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> 
     members
 }
 
-/// Assigns a task's standby replicas to other processes, preferring the most up-to-date state and then the fewest
-/// standbys.
+/// Assigns a task's standby replicas to processes other than the one that runs the task. Prefers the member with the
+/// most up-to-date state, and breaks ties by the fewest standby tasks.
 fn assign_standbys(members: &mut [Member<'_>], task: TaskId, standbys: usize) {
     let has = |member: &Member<'_>| member.tasks.contains(&task) || member.standby_tasks.contains(&task);
     for _ in 0..standbys {
@@ -229,13 +230,13 @@ mod tests {
     }
 
     #[test]
-    fn new_member_gets_its_share_with_minimal_movement() {
+    fn rebalance_moves_only_enough_tasks_to_balance_new_member() {
         let all: Vec<(i32, i64)> = (0..5).map(|partition| (partition, 7)).collect();
         assert_eq!(assigned_partitions(vec![member("a", &all), member("b", &[])], 5), [vec![0, 1, 2], vec![3, 4]]);
     }
 
     #[test]
-    fn task_counts_differ_by_at_most_one() {
+    fn task_counts_of_any_two_members_differ_by_at_most_one() {
         for (count, members) in [(1, 3), (4, 3), (7, 3), (9, 4)] {
             let all: Vec<(i32, i64)> = (0..count).map(|partition| (partition, 1)).collect();
             let previous = (0..members).map(|id| member("m", if id == 0 { &all } else { &[] })).collect();
@@ -247,8 +248,8 @@ mod tests {
     }
 
     #[test]
-    fn standbys_go_to_other_processes_and_prefer_existing_state() {
-        // Two threads of process a, and one each of b and c.
+    fn standby_is_assigned_to_other_process_preferring_one_with_state() {
+        // The four members are threads: two in process a, one in process b and one in process c.
         let mut members =
             share(vec![member("a", &[]), member("a", &[]), member("b", &[]), member("c", &[(0, 5)])], &[]);
         members[0].tasks = tasks(1);
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn user_data_round_trips_and_unknown_formats_are_ignored() {
+    fn subscription_user_data_is_decoded_only_if_format_is_known() {
         let subscription =
             SubscriptionInfo { process: Uuid(7), stored: [(TaskId { subtopology: 2, partition: 7 }, 99)].into() };
         assert_eq!(read(&write(&subscription)), subscription);

@@ -68,8 +68,8 @@ impl Error {
         }
     }
 
-    /// Returns whether the application can resume from its last commit: it was fenced, its transaction was aborted, or
-    /// a broker timed out.
+    /// Returns whether the application can recover from this error by resuming from its last commit. That is the case
+    /// if the application was fenced, its transaction was aborted, or a broker timed out.
     pub(crate) fn is_recoverable(&self) -> bool {
         use ErrorCode::{
             FencedInstanceId, FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping,

@@ -68,6 +68,6 @@ pub use table_replica::{TableReplica, TableRow};
 pub use task_id::TaskId;
 pub use worker::handle::Handle;
 
-// Types of other crates that appear in this crate's API, so that you need only one dependency.
+// Re-export the crates whose types appear in this crate's API, so that you do not have to depend on them directly.
 pub use client;
 pub use config::Properties;

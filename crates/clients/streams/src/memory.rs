@@ -1,11 +1,12 @@
-//! Divides an application's single memory limit among everything that grows with its records and state.
+//! Divides an application's memory limit among its stores, caches and record buffers.
 
 /// The default memory limit.
 pub(crate) const DEFAULT_BYTES: usize = 128 * 1024 * 1024;
-/// A lower limit would leave no room for a batch of records.
+/// The smallest allowed memory limit. A lower one would leave no room for a record batch.
 pub(crate) const BYTES_MIN: usize = 1024 * 1024;
 
-/// A memory limit and its shares. The store shares are common to all stores; the others are per thread.
+/// An application's memory limit, from which the individual budgets are derived. The budgets for stores are shared by
+/// all stores. All other budgets apply per thread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Memory {
     pub(crate) bytes_max: usize,

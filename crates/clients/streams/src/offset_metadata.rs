@@ -1,18 +1,20 @@
-//! Encodes a task's clocks (the timestamps that its operators track) as offset commit metadata, in the Kafka Streams
+//! Encodes the timestamps that a task's operators track (its "clocks") as offset commit metadata, in the Kafka Streams
 //! format (`TopicPartitionMetadata`).
 //!
-//! Kafka Streams writes a version, the stream time and named per-operator numbers, all in Base64. Thalweg names its
-//! clocks by index. Each implementation can therefore resume at the other's stream time, and ignores names that it does
-//! not know.
+//! The format is Base64 and contains a version, the stream time and a list of named numbers. Kafka Streams stores
+//! per-operator values in that list, and Thalweg stores its clocks there, named by index. Both ignore names that they
+//! do not know, so either can resume from the stream time that the other committed.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::collections::BTreeMap;
 
 const VERSION: u8 = 2;
-/// Prefix of a clock's name, followed by its index.
+/// The prefix of the metadata entry names for a task's tracked timestamps. The timestamp's index is appended, as in
+/// `t1`.
 const PREFIX: &str = "t";
-/// Name of the entry with the number of clocks, used to detect metadata from a different topology.
+/// The name of the metadata entry that holds the number of tracked timestamps. A mismatch shows that a different
+/// topology wrote the metadata.
 const COUNT: &str = "clocks";
 
 /// Encodes the clocks. The first one is the stream time.
@@ -33,7 +35,8 @@ pub(crate) fn write(clocks: &[i64]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Decodes `count` clocks. A missing clock is -1 and restarts with the next records.
+/// Decodes `count` tracked timestamps from offset commit metadata. A missing timestamp is returned as -1, and is set
+/// again as the task processes new records.
 pub(crate) fn read(text: &str, count: usize) -> Vec<i64> {
     let mut clocks = vec![-1; count];
     let Ok(bytes) = STANDARD.decode(text) else { return clocks };
@@ -74,7 +77,7 @@ mod tests {
     use super::{read, write};
 
     #[test]
-    fn clocks_round_trip_unless_topology_differs() {
+    fn tracked_timestamps_round_trip_only_if_topology_is_unchanged() {
         let clocks = [1_700_000_000_000, -1, 42, 7];
         assert_eq!(read(&write(&clocks), 4), clocks);
         assert_eq!(read(&write(&clocks), 3), [1_700_000_000_000, -1, -1]);
@@ -82,7 +85,8 @@ mod tests {
 
     #[test]
     fn reads_stream_time_written_by_kafka_streams() {
-        // Version 2 with time 1000 and no entries, and version 1, which has no entries.
+        // Both inputs hold a stream time of 1000. The first uses format version 2 with an empty entry list. The second
+        // uses version 1, which has no entry list.
         assert_eq!(read("AgAAAAAAAAPoAAAAAA==", 2), [1000, -1]);
         assert_eq!(read("AQAAAAAAAAPo", 2), [1000, -1]);
         assert_eq!(write(&[1000, -1]), "AgAAAAAAAAPoAAAAAA==");

@@ -27,9 +27,13 @@ pub enum ProcessingGuarantee {
 /// The group protocol that instances use to share tasks (`group.protocol`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupProtocol {
-    /// Use a streams group if possible, and otherwise a classic group, logging the reason. A classic group is also used
-    /// if [`StreamsOptions::standby_replicas`] or [`StreamsOptions::session_timeout`] is set, since a streams group takes these from its
-    /// group configs, and if the application has a source pattern or shares its thread with other applications.
+    /// Uses a streams group if possible. Otherwise uses a classic group and logs the reason. A classic group is always
+    /// used in these cases:
+    ///
+    /// - [`StreamsOptions::standby_replicas`] or [`StreamsOptions::session_timeout`] is set, because a streams group
+    ///   takes these settings from its group configs.
+    /// - The application has a source pattern.
+    /// - The application shares its thread with other applications.
     #[default]
     Auto,
     /// A streams group (KIP-1071), in which the coordinator assigns the tasks.
@@ -76,15 +80,16 @@ pub struct StreamsOptions {
     pub replication_factor: Option<i16>,
     /// `topic.*`: configs for the topics that the application creates.
     pub topic_configs: BTreeMap<String, String>,
-    /// `auto.offset.reset`: where to start reading, and where to continue if unread records have been deleted. `None`
-    /// starts at the earliest record, and stops the application rather than skip records.
+    /// `auto.offset.reset`: where to start reading, and where to continue if unread records have been deleted. With
+    /// `None`, the application starts at the earliest record, and stops if unread records have been deleted instead of
+    /// skipping them.
     pub start: Option<Start>,
     /// `metadata.max.age.ms`: how often an application with a source pattern checks for matching topics.
     pub metadata_max_age: Duration,
     /// `session.timeout.ms`: the time without heartbeats after which a process's tasks are reassigned.
     pub session_timeout: Duration,
-    /// `statestore.cache.max.entries`: how many changed rows a task caches until a commit, which emits only the latest
-    /// change of each. 0 emits every change.
+    /// `statestore.cache.max.entries`: the maximum number of changed rows that a task caches between commits. On
+    /// commit, only the latest change of each row is emitted. 0 disables the cache, so every change is emitted.
     pub cache_entries_max: usize,
     /// `memory.max.bytes`: the total memory for rows and records across all stores and threads, at least 1 MiB. State
     /// in [`StateStorage::Memory`] is not included. The stores in a [`SharedStateDir`] share the default limit.
@@ -313,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_streams_group_options_use_classic_or_fail() {
+    fn options_unsupported_by_streams_groups_require_classic_protocol() {
         let plain = Topology::build("app", |builder| builder.stream::<String, String>("in").to("out"));
         let pattern = Topology::build("app", |builder| builder.stream_matching::<String, String>("in.*").to("out"));
         let (plain, pattern) =

@@ -50,7 +50,8 @@ impl PatternResolver<'_> {
 
     async fn match_topics(&self) -> Result<Arc<Topology>, Error> {
         let cluster = self.client.refresh_all().await?;
-        // Exclude the dead-letter topics, whose records would loop forever, and the query topic, which is not input.
+        // A pattern must not match the application's dead-letter topics, because failed records would be reprocessed
+        // forever. It must not match the topic used for remote queries either, because that is not input data.
         let [unreadable, failed] =
             [&self.options.on_decode_error, &self.options.failed].map(|policy| policy.topic(self.application));
         let app_topics = [unreadable, failed, Some(remote_queries::topic(self.application))];

@@ -85,7 +85,8 @@ impl ResolvedTopology {
         with_tasks.flat_map(tasks_for).collect()
     }
 
-    /// Returns whether this task exists in the topology and has stores. The disk may hold state from an older topology.
+    /// Returns whether the task exists in the current topology and has stores. A task found on disk may not, because
+    /// its state may come from an older topology.
     pub(crate) fn has_state(&self, task: TaskId) -> bool {
         let has_stores = self.subtopologies.get(task.subtopology).is_some_and(|part| !part.stores.is_empty());
         has_stores && task.partition < self.tasks[task.subtopology]
@@ -169,8 +170,8 @@ impl PartitionCounts {
             };
             let mut found: Vec<(usize, i32)> = unknown.iter().filter_map(|topic| from_above(topic, true)).collect();
             if found.is_empty() {
-                // The two topics of a foreign-key join feed each other, so they take their size from their other
-                // inputs.
+                // The subscription and response topics of a foreign-key join are each upstream of the other, so neither
+                // partition count can be resolved first. Derive each count from the topic's other inputs instead.
                 found = unknown.iter().filter_map(|topic| from_above(topic, false)).collect();
             }
             if found.is_empty() {
@@ -216,7 +217,8 @@ fn repartition_configs() -> BTreeMap<&'static str, String> {
     BTreeMap::from([
         ("cleanup.policy", "delete".to_owned()),
         ("message.timestamp.type", "CreateTime".to_owned()),
-        // The application deletes records once it has processed them.
+        // Disable time-based retention, because the application itself deletes records from a repartition topic once it
+        // has processed them.
         ("retention.ms", "-1".to_owned()),
         ("segment.bytes", (50 * 1024 * 1024).to_string()),
     ])

@@ -1,5 +1,5 @@
-//! Shared state for a process with many small applications: one directory and one database for all, instead of one each
-//! with its own threads and files.
+//! A state directory and database shared by many small applications in one process. This avoids a separate database,
+//! with its own threads and files, for each application.
 
 use crate::error::Error;
 use crate::memory::Memory;
@@ -23,7 +23,8 @@ impl fmt::Debug for SharedStateDir {
 }
 
 impl SharedStateDir {
-    /// Locks a directory under `root` that no other process holds, reusing that of an exited process if there is one.
+    /// Locks a subdirectory of `root` that no other process has locked. Reuses a subdirectory left by an exited process
+    /// if there is one.
     ///
     /// # Errors
     ///
@@ -65,7 +66,7 @@ mod tests {
     use types::{Offset, Uuid};
 
     #[test]
-    fn applications_have_separate_state_and_can_delete_it() {
+    fn deleting_one_applications_state_leaves_other_applications_intact() {
         let scratch = TempDir::new("home");
         let shared_dir = SharedStateDir::open(&scratch).expect("the state directory should open");
         let task = TaskId { subtopology: 0, partition: 1 };

@@ -1,7 +1,7 @@
-//! A process's state directory, which also gives it a stable identity.
+//! A process's state directory, which also stores its process ID so that the ID survives restarts.
 //!
-//! Several processes of one application may run on one machine with the same `state.dir`. Each locks the first free
-//! subdirectory, so a restarted process finds its own or an equivalent one.
+//! Several processes of one application may run on one machine with the same `state.dir`. Each locks the first unlocked
+//! subdirectory, so a restarted process gets either its previous subdirectory or one that another process left behind.
 
 use crate::error::Error;
 use std::fs::{File, TryLockError};
@@ -9,7 +9,7 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use types::{SeededRng, Uuid};
 
-/// Maximum number of processes of one application on one machine. More are assumed to be a mistake.
+/// The maximum number of processes of one application on one machine. Exceeding it is assumed to be a mistake.
 const MAX_PROCESSES: usize = 1000;
 
 pub(crate) struct StateDir {
@@ -64,7 +64,7 @@ fn process_id(path: &Path) -> std::io::Result<Uuid> {
     match std::fs::read_to_string(path) {
         Ok(text) => match text.trim().parse() {
             Ok(id) => return Ok(id),
-            // A power loss left the file empty.
+            // The file does not contain a valid ID, for example because a power loss left it empty.
             Err(error) => tracing::warn!("{}: {error}; generating a new process ID", path.display()),
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -83,7 +83,7 @@ mod tests {
     use test_util::TempDir;
 
     #[test]
-    fn each_process_locks_its_own_directory_and_reuses_it() {
+    fn released_state_directory_is_reused_with_same_process_id() {
         let scratch = TempDir::new("state-dir");
         let first = StateDir::lock_first_free(&scratch, "app").expect("a state directory should be locked");
         let second = StateDir::lock_first_free(&scratch, "app").expect("a second state directory should be locked");

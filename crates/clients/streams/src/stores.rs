@@ -1,10 +1,11 @@
-//! The state stores of a process, on disk or in memory. They persist as tasks are assigned and revoked.
+//! The state stores of a process, on disk or in memory. Their contents are kept when a task is revoked and assigned
+//! again.
 //!
-//! A store on disk writes its changelog offset atomically with its rows. After a kill or a power loss, it is therefore
-//! consistent with some commit and replays the rest of the changelog.
+//! A store on disk writes its changelog offset atomically with its rows. After a kill or a power loss, the store
+//! therefore reflects some earlier commit, and only later changelog records have to be replayed.
 //!
-//! [`StateStore`] returns no errors, since operators could not handle them. A disk error is recorded here instead, and
-//! [`Stores::check`] runs before every commit, so nothing computed from a failed read is published.
+//! [`StateStore`] methods return no errors, because operators could not handle them. Disk errors are recorded in this
+//! module instead. [`Stores::check`] runs before every commit, so no result computed from a failed read is published.
 
 mod disk;
 mod shared;
@@ -56,8 +57,8 @@ impl Stores {
         Stores { backend: StoreBackend::Disk(Disk::new(files, prefix, &disk_error)), disk_error }
     }
 
-    /// Opens a store. It is empty unless it was filled from the changelog with this topic ID and is not ahead of the
-    /// changelog's end offset, `end`.
+    /// Opens a task's store. Existing rows are kept only if they came from the changelog with this topic ID and the
+    /// store's offset does not exceed the changelog's end offset, `end`. Otherwise the store starts empty.
     pub(crate) fn open(
         &self,
         task: TaskId,
@@ -78,8 +79,8 @@ impl Stores {
         }
     }
 
-    /// Opens a global table's store. It is empty unless it was filled from the topic with this ID and is not ahead of
-    /// the partitions' end offsets, `ends`.
+    /// Opens a global table's store. Existing rows are kept only if they came from the topic with this ID and the
+    /// store's offsets do not exceed the partitions' end offsets, `ends`. Otherwise the store starts empty.
     pub(crate) fn open_global(&self, store: &str, topic: Uuid, ends: &[Offset]) -> Result<GlobalStore, Error> {
         Ok(GlobalStore(match &self.backend {
             StoreBackend::Disk(disk) => {
@@ -121,7 +122,8 @@ impl Stores {
         }
     }
 
-    /// Returns the first disk error, if any. No read after it can be trusted.
+    /// Returns the first disk error that occurred, if any. Values read from the stores after such an error may be
+    /// wrong.
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.disk_error.get().map_or(Ok(()), |reason| Err(Error::State(reason.clone())))
     }

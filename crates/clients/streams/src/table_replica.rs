@@ -1,7 +1,7 @@
-//! A continuously updated local replica of a table topic, for lookups by key.
+//! A continuously updated local replica of a topic that holds a table, used for lookups by key.
 //!
-//! It lags slightly behind the committed records. It is rebuilt on every process start, because tombstones that it
-//! missed may have been compacted away.
+//! The replica lags slightly behind the topic's committed records. It is rebuilt from scratch on every process start,
+//! because tombstones written while the process was down may already have been removed by compaction.
 
 use crate::error::Error;
 use crate::shared_state_dir::SharedStateDir;
@@ -14,10 +14,11 @@ use streams_dsl::{StateStore, StoreChanges};
 use tokio::sync::watch;
 use types::{Offset, SeededRng, Uuid};
 
-/// Maximum number of changes applied at a time, during which readers block.
+/// The maximum number of changes applied at a time. It is limited because readers are blocked while changes are
+/// applied.
 const MAX_APPLY_BATCH: usize = 256;
-/// Size of the header before each value: timestamp, offset and key length. The original key follows only if it differs
-/// from the lookup key; otherwise its length is 0.
+/// The size of the header stored before each value, which holds the timestamp, offset and key length. The record's
+/// original key follows the header only if it differs from the lookup key. Otherwise the key length is 0.
 const HEADER_BYTES: usize = 20;
 
 /// Converts a record key to its lookup key. Returning `None` skips the record.
@@ -61,7 +62,8 @@ impl TableReplica {
     ) -> Result<TableReplica, Error> {
         let described = client.refresh_topic(topic, false).await?;
         let stores = shared_dir.stores(name);
-        // No existing store has this random ID, so each one opens empty.
+        // Open the stores with a random ID in place of the topic ID. It matches no existing store, so rows from earlier
+        // runs are discarded.
         let run = Uuid::random(&mut SeededRng::new(crate::time::now().0.unsigned_abs()));
         let open = |partition| {
             let task = TaskId { subtopology: 0, partition };
@@ -144,8 +146,8 @@ impl TableReplica {
         Ok(())
     }
 
-    /// Returns the rows for `key`. If stored keys have a suffix of `more` bytes, such as a window, returns the rows for
-    /// all suffixes.
+    /// Returns the rows for `key`. If `more` is not 0, the stored keys end with a suffix of that many bytes (such as a
+    /// window's timestamps), and the rows for all suffixes of `key` are returned.
     #[must_use]
     pub fn rows(&self, key: &[u8], more: usize) -> Vec<TableRow> {
         let mut found = Vec::new();

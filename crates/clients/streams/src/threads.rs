@@ -1,6 +1,7 @@
-//! Threads of an application: the workers, the global table reader, and the server for queries from other instances.
+//! The threads of an application: the workers, the global table reader, and the server for queries from other
+//! instances.
 //!
-//! If any of them fails, all stop, since its tasks would fail elsewhere too.
+//! If any thread fails, all threads stop, because the failed thread's tasks would also fail on another thread.
 
 use crate::error::Error;
 use crate::worker::{AppShared, Worker, global_tables, remote_queries, wait_for_stop};
@@ -12,7 +13,8 @@ use tokio::sync::{mpsc, watch};
 #[derive(Clone, Copy)]
 enum ThreadRole {
     Worker(usize),
-    /// Global tables and remote queries, which are mostly idle.
+    /// The thread that updates global tables and serves remote queries. They share a thread because both are mostly
+    /// idle.
     Background,
 }
 
@@ -76,7 +78,7 @@ fn start_thread(
     let run = move || {
         let mut report = ThreadExitGuard { exit_tx, end: Err(Error::State("a thread panicked".to_owned())) };
         report.end = tokio::task::LocalSet::new().block_on(&runtime, async move {
-            // Connections belong to the runtime of their thread.
+            // Create a separate client on each thread, because a connection is tied to the runtime that opened it.
             let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
             match part {
                 ThreadRole::Worker(number) => run_worker(&shared, number, client, stop).await,
@@ -95,7 +97,7 @@ struct ThreadExitGuard {
 
 impl Drop for ThreadExitGuard {
     fn drop(&mut self) {
-        // The channel has capacity for one message per thread.
+        // The channel has capacity for one message per thread, so sending fails only if the receiver has been dropped.
         if self.exit_tx.try_send(self.end.clone()).is_err() {
             tracing::debug!("the application exited before one of its threads");
         }

@@ -74,7 +74,8 @@ async fn create_if_missing(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize
         Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
         Err(error) => return Err(error.into()),
     }
-    // Passing `true` waits for a topic that the broker does not know yet. The topic exists, so this creates nothing.
+    // Passing `true` makes the call wait until the broker's metadata includes the new topic. It cannot auto-create a
+    // topic here, because the topic already exists.
     let created = admin.client().refresh_topic(&new.name, true).await?;
     Ok((created.id, created.partitions.len()))
 }

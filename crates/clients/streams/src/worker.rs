@@ -1,8 +1,9 @@
 //! A stream thread: one member of the application's group, with its tasks, a consumer and a producer.
 //!
-//! It joins the group, opens its assigned tasks, restores their state, and then fetches, processes and commits until
-//! the next rebalance. After a recoverable error, it discards uncommitted work and rejoins. Every path therefore goes
-//! through [`Worker::open`], which reads the current state from the group and the changelogs.
+//! The thread joins the group, opens its assigned tasks and restores their state. It then fetches, processes and
+//! commits until the next rebalance. After a recoverable error, it discards uncommitted work and rejoins. Startup,
+//! rebalances and error recovery therefore all go through [`Worker::open`], which reads the current state from the
+//! group and the changelogs.
 
 mod commit;
 mod failures;
@@ -48,11 +49,12 @@ const MAX_BUFFERED_RECORDS: usize = 10_000;
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 /// Backoff after a recoverable error, before rejoining the group.
 pub(crate) const RECOVERY_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum time that stores buffer changes before flushing them. A tombstone may be compacted out of a changelog after
-/// a day (`delete.retention.ms`), and could then not be replayed at startup.
+/// The maximum time that stores buffer changes before flushing them to disk. It must be well under a day
+/// (`delete.retention.ms`): after that, compaction may remove a tombstone from the changelog, and an unflushed deletion
+/// could not be replayed at startup.
 const STORE_FLUSH_INTERVAL: Duration = Duration::from_secs(600);
-/// How long to wait for the sessions of stopped members of another protocol to expire. The default session timeout is
-/// 45 s.
+/// How long to keep trying to join a group that still lists stopped members that used a different group protocol. Their
+/// sessions must expire first, which takes 45 s by default.
 const PROTOCOL_SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
 const PROTOCOL_SWITCH_BACKOFF: Duration = Duration::from_secs(1);
 /// How long members may take to revoke their tasks in a rebalance (`max.poll.interval.ms`).
@@ -101,7 +103,8 @@ impl AppShared {
     }
 }
 
-/// A thread's active tasks. Boxed because a map node reserves space for several values.
+/// A thread's active tasks. Tasks are boxed to save memory, because each `BTreeMap` node reserves space for several
+/// values even if it holds only one.
 pub(crate) type Tasks = BTreeMap<TaskId, Box<ActiveTask>>;
 
 /// The reason why a thread stopped processing.
@@ -137,7 +140,8 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) async fn new(shared: Arc<AppShared>, thread_index: usize, client: Client) -> Result<Box<Worker>, Error> {
-        // This aborts any transaction that a killed process left open, before anything is read.
+        // Creating the producer aborts any transaction that a killed process left open under the same transactional ID.
+        // This must happen before anything is read.
         let producer = shared.new_producer(&client, shared.thread_id(thread_index)).await?;
         let globals = shared.globals.wait_until_restored(&shared.topology).await;
         let offset_reset = match shared.options.start {
@@ -250,7 +254,8 @@ impl Worker {
                 }
                 continue;
             }
-            // A heartbeat may have interrupted processing. Fetch more only once the remaining work is done.
+            // Processing may have been interrupted to send a heartbeat. Finish the buffered records before fetching
+            // more.
             let has_work = self.tasks.values().any(|task| task.is_processable());
             let wake = if has_work { Instant::now() } else { self.next_wakeup() };
             tokio::select! {
@@ -262,7 +267,8 @@ impl Worker {
                 }
                 () = self.membership.sleep_until_due(wake) => {}
             }
-            // While input is always ready, the `select!` above never reaches the standbys.
+            // The `select!` above is biased, so it never polls the standby tasks while input records keep arriving.
+            // Apply their fetched records here so that they are not starved.
             Box::pin(self.standbys.apply_fetched(&self.shared)).await?;
             Box::pin(self.process_ready()).await?;
         }
@@ -353,7 +359,8 @@ impl Worker {
         }
     }
 
-    /// Pauses inputs with full buffers, so that a topic waiting for another is not buffered without bound.
+    /// Pauses fetching from input partitions whose buffers are full. Otherwise, while a task waits for records from one
+    /// topic, it would buffer its other topics without bound.
     fn pause_full_inputs(&mut self) {
         let inputs: usize = self.tasks.values().map(|task| task.inputs.len()).sum();
         let bytes_max = self.shared.options.memory().input_buffer_bytes() / inputs.max(1);

@@ -28,7 +28,8 @@ pub enum ConfigSource {
     Group = 8,
 }
 
-/// A value under another name or from another source.
+/// One entry in a config's list of synonyms: a value that could apply to the config, with the name it is set under and
+/// its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
     /// The name that it is set under.
@@ -58,7 +59,7 @@ pub struct ConfigEntry {
     pub config_type: ConfigType,
 }
 
-/// The layers that override a node's defaults, in order of precedence.
+/// The sources of config values that override a node's defaults, in order of precedence.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigOverrides<'a> {
     /// Set dynamically for this broker.
@@ -105,7 +106,8 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Co
         synonyms.push(Synonym { name: row.name.into(), value: Some(value.clone()), source: ConfigSource::Topic });
     }
     let (first, fallbacks) = node_synonyms(row.name).split_first().map_or((None, &[][..]), |(f, rest)| (Some(f), rest));
-    // Only the first synonym's default is listed, but the default of a synonym with a coarser unit still applies.
+    // The response lists a default only for the first synonym. A later synonym's default, such as that of
+    // `log.retention.hours`, is not listed but can still be the effective value, so keep it in `hidden`.
     let mut hidden = None;
     for name in first.into_iter().chain(fallbacks) {
         for (source, value) in node.layers(name) {
@@ -159,7 +161,8 @@ fn describe_listener_configs(set: &BTreeMap<String, String>) -> impl Iterator<It
     })
 }
 
-/// Describes all configs of a group: its own overrides, or else the broker's settings for that group type.
+/// Describes all configs of a group. A config that the group does not override takes its value from the corresponding
+/// broker config.
 #[must_use]
 pub fn describe_group(overrides: &BTreeMap<String, String>, node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
     let described = |row: &'static Row| {

@@ -75,7 +75,7 @@ mod tests {
             assert!(rejected[0].contains("set thalweg.insecure.listeners=true"), "{rejected:?}");
             assert_eq!(errors(&format!("listeners={listener}\nthalweg.insecure.listeners=true")), [""; 0]);
         }
-        // Kafka's default listener binds to all addresses.
+        // A config without `listeners` is also rejected, because Kafka's default listener binds to all addresses.
         assert_eq!(errors("").len(), 1);
         for setting in ["PLAINTEXT://127.0.0.1:9092", "PLAINTEXT://localhost:0", "PLAINTEXT://[::1]:1"] {
             assert_eq!(errors(&format!("listeners={setting}")), [""; 0], "{setting}");
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn sasl_and_mtls_listeners_may_be_exposed() {
+    fn sasl_and_mtls_listeners_are_allowed_on_non_loopback_addresses() {
         assert_eq!(errors("listeners=SASL_SSL://:9092"), [""; 0]);
         assert_eq!(errors("listeners=SASL_PLAINTEXT://:9092"), [""; 0]);
         let rejected = errors("listeners=SSL://:9092");
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn controller_and_metrics_ports_are_checked_for_exposure() {
+    fn unauthenticated_controller_and_metrics_ports_must_be_on_loopback() {
         let setting = "listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://:2\ncontroller.listener.names=CONTROLLER\n\
                    controller.quorum.voters=1@a:2\nthalweg.metrics.listen=";
         for (metrics, count) in [("127.0.0.1:3", 1), ("[::1]:3", 1), ("", 1), ("0.0.0.0:3", 2), (":3", 2)] {

@@ -1,5 +1,5 @@
-//! Cross-checks between group configs that Kafka performs at startup: each value is within its configured bounds, and
-//! the session timeout is longer than the heartbeat interval.
+//! Consistency checks between group configs, the same ones that Kafka performs at startup. Each value must be within
+//! its configured minimum and maximum, and the session timeout must be longer than the heartbeat interval.
 
 /// Checks the configs of all group types. `number` returns a config's effective value if it is numeric.
 pub(crate) fn check(number: &dyn Fn(&str) -> Option<i64>, errors: &mut Vec<String>) {

@@ -1,7 +1,7 @@
 //! Config definitions, properties files, and the precedence of defaults, static values and dynamic values.
 //!
-//! This crate performs no I/O. Every value is validated against its definition before use. The crate knows what configs
-//! mean, but not who uses them.
+//! This crate performs no I/O and does not depend on the components that use the configs. Every value is validated
+//! against its definition before use.
 
 mod client_metrics;
 mod describe;

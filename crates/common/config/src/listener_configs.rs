@@ -1,8 +1,8 @@
 //! Per-listener configs, `listener.name.LISTENER.CONFIG`, and per-mechanism SASL configs,
 //! `listener.name.LISTENER.MECHANISM.CONFIG`. They take precedence over the same config without a prefix.
 //!
-//! Kafka also accepts other configs with such a prefix and reports them as effective, but ignores them. Thalweg rejects
-//! them.
+//! Only some configs can be set per listener. Kafka accepts a listener prefix on any other config too, and reports the
+//! value as effective even though it is ignored. Thalweg rejects such a config.
 
 use crate::list::list_items;
 use crate::listeners::Listener;
@@ -24,7 +24,8 @@ pub fn has_prefix(key: &str) -> bool {
     key.starts_with(PREFIX)
 }
 
-/// Reads the per-listener configs. A broker-only node may also have some for its controller listener.
+/// Reads the per-listener configs. They may also refer to the controller listener on a broker-only node, which connects
+/// to that listener but does not bind it.
 pub(crate) fn read(
     properties: &Properties,
     listeners: &[Listener],
@@ -34,7 +35,8 @@ pub(crate) fn read(
     let controllers = list_items(values.get_explicit("controller.listener.names").unwrap_or_default());
     let mut names: Vec<String> = listeners.iter().map(|listener| listener.name.clone()).collect();
     names.extend(controllers.map(str::to_ascii_uppercase));
-    // One listener's name, followed by a dot, may be a prefix of another's.
+    // Try the longest listener names first, because a name may contain dots: listener `A` would otherwise match the
+    // configs of listener `A.B`.
     names.sort_by_key(|name| std::cmp::Reverse(name.len()));
     let mut configs = BTreeMap::new();
     for (key, value) in properties.iter().filter(|(key, _)| has_prefix(key)) {
@@ -120,7 +122,8 @@ pub(crate) fn check_security_config(key: &str, row: &Row, value: &str) -> Result
         .into())
 }
 
-/// Config names and suffixes of Java classes whose behavior is built into this node.
+/// The Kafka plugin classes whose behavior is built into this node. Each entry is a config name and a suffix of the
+/// class name that the config may be set to.
 pub(crate) const BUILT_IN_CLASSES: &[(&str, &str)] = &[
     ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
     ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),

@@ -184,8 +184,8 @@ fn build_listeners(
     listeners
 }
 
-/// Checks that each controller listener name exists. A wrong name would turn the controller's listener into a client
-/// listener.
+/// Checks that each name in `controller.listener.names` is a configured listener. With a misspelled name, the intended
+/// controller listener would be treated as a client listener.
 fn check_controllers(listeners: &[Listener], controllers: &[String], errors: &mut Vec<String>) {
     if controllers.is_empty() {
         errors.push("controller.listener.names is missing: specify the listener that controllers use".into());
@@ -195,7 +195,8 @@ fn check_controllers(listeners: &[Listener], controllers: &[String], errors: &mu
     }
 }
 
-/// Two listeners share a port only when one has an IPv4 and the other an IPv6 address.
+/// Checks that no two listeners use the same port. Sharing a port is allowed only if one listener has an IPv4 address
+/// and the other an IPv6 address.
 fn check_ports(listeners: &[Listener], errors: &mut Vec<String>) {
     let family = |listener: &Listener| listener.bind.host.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
     for (at, later) in listeners.iter().enumerate() {
@@ -212,7 +213,8 @@ fn check_ports(listeners: &[Listener], errors: &mut Vec<String>) {
     }
 }
 
-/// Clients must be able to reach each advertised address, and it must belong to a listener of this node.
+/// Checks that each entry in `advertised.listeners` names a known listener, and that no client listener advertises the
+/// unroutable address 0.0.0.0.
 fn check_advertised(
     listeners: &[Listener],
     advertised: &[(String, Endpoint)],

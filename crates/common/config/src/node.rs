@@ -369,7 +369,8 @@ pub const ROWS: &[Row] = &[
     Row { name: "thalweg.metrics.listen", config_type: ConfigType::String, default: Some(""), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the maximum number of topic and group series in /metrics.
     Row { name: "thalweg.metrics.series.max", config_type: ConfigType::Int, default: Some("20000"), valid_values: "[0,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
-    // Thalweg-specific: how long a deleted topic can be restored. 0 disables this.
+    // Thalweg-specific: how long a deleted topic can still be restored from tiered storage. 0 disables restoring
+    // deleted topics.
     Row { name: "thalweg.remote.log.deleted.topic.retention.ms", config_type: ConfigType::Long, default: Some("86400000"), valid_values: "[0,...]", update: Update::ClusterWide, support: ConfigSupport::Implemented },
     Row { name: "thalweg.rest.proxy.listen", config_type: ConfigType::String, default: Some(""), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     Row { name: "thalweg.schema.registry.listen", config_type: ConfigType::String, default: Some(""), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },

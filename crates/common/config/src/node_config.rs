@@ -95,8 +95,8 @@ impl NodeConfig {
     ///
     /// # Errors
     ///
-    /// Returns a message for every problem that prevents startup: invalid values, conflicts, and security settings that
-    /// this version does not implement.
+    /// Returns one message for each problem that prevents startup: invalid values, conflicting configs, and security
+    /// settings that this version of Thalweg does not implement.
     pub fn from_properties(properties: &Properties) -> Result<ParsedConfig, Vec<String>> {
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
@@ -194,22 +194,25 @@ impl NodeConfig {
         if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
 
-    /// Returns a config for a listener: its own value, or else the node-wide value, or else the default.
+    /// Returns the value of a config for a listener. Uses the listener-prefixed value if it is set, then the node-wide
+    /// value, and then the default.
     #[must_use]
     pub fn listener_value(&self, listener: &str, name: &str) -> Option<&str> {
         let listener_value = self.listener_configs.get(&lookup_key(listener, name));
         listener_value.map(String::as_str).or_else(|| self.value(name))
     }
 
-    /// Returns a config for a listener's SASL mechanism: its own value, or else the listener's.
+    /// Returns the value of a config for one SASL mechanism on a listener. Uses the mechanism-prefixed value if it is
+    /// set, and otherwise the listener's value.
     #[must_use]
     pub fn mechanism_value(&self, listener: &str, mechanism: &str, name: &str) -> Option<&str> {
         let mechanism_value = self.listener_configs.get(&lookup_key(&format!("{listener}.{mechanism}"), name));
         mechanism_value.map(String::as_str).or_else(|| self.listener_value(listener, name))
     }
 
-    /// Returns the TLS and SASL configs of a listener under their plain names, as a client of it would set them. With a
-    /// `mechanism`, that mechanism's own values take precedence. The result may contain secrets.
+    /// Returns a listener's TLS and SASL configs with the listener prefix removed, in the form that a client connecting
+    /// to that listener would use. If `mechanism` is given, values set for that mechanism take precedence. The result
+    /// may contain secrets.
     #[must_use]
     pub fn security_properties(&self, listener: &str, mechanism: Option<&str>) -> BTreeMap<String, String> {
         let is_security = |name: &&str| ["ssl.", "sasl.", "thalweg.ssl."].iter().any(|prefix| name.starts_with(prefix));
@@ -234,7 +237,8 @@ impl NodeConfig {
     #[must_use]
     pub fn security_protocol_for(&self, listener: &str) -> SecurityProtocol {
         let is_controller = self.controller_listener().is_some_and(|name| name == listener);
-        // A listener without a protocol was rejected at startup.
+        // The fallback is never needed for a configured listener, because a listener without a security protocol is
+        // rejected at startup.
         security_protocol_for(&Values { set: &self.set }, listener, is_controller)
             .unwrap_or(SecurityProtocol::Plaintext)
     }
@@ -252,7 +256,8 @@ pub fn broker_rows() -> &'static [Row] {
     node_rows()
 }
 
-/// Prefixes under which listeners, plugins and clients have their own configs.
+/// Prefixes of configs that belong to listeners, plugins and clients. An unknown config with one of these prefixes
+/// causes no warning.
 const PLUGIN_CONFIG_PREFIXES: &[&str] = &["listener.name.", "ssl.", "sasl.", "metric.", "confluent."];
 
 fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Vec<ConfigWarning>) {
@@ -338,11 +343,12 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
     })
 }
 
-/// Returns the total memory limit for partially received requests, in bytes.
+/// Returns the limit on the total memory used by partially received requests, in bytes, given the configured
+/// `queued.max.request.bytes` and the maximum request size.
 fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<usize, ConfigError> {
     match configured {
-        // Kafka's default is unlimited, which lets partially sent requests exhaust memory (S03 in
-        // docs/internals/attacks.md).
+        // Default to twice the maximum request size. Kafka's default is unlimited, which lets clients exhaust memory by
+        // sending incomplete requests (S03 in docs/internals/attacks.md).
         0 => Ok(2 * request_bytes_max),
         bytes if bytes >= request_bytes_max => Ok(bytes),
         bytes => Err(format!(
@@ -398,8 +404,8 @@ fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
     })
 }
 
-/// Returns an error message if the roles contradict `controller.quorum.voters`. A static quorum identifies voters by ID
-/// alone, so it would count a broker with a voter's ID toward its majority.
+/// Returns an error message if `process.roles` contradicts `controller.quorum.voters`. A static quorum identifies
+/// voters by node ID alone, so a broker-only node that uses a voter's ID would be counted toward the majority.
 fn voter_role_conflict(roles: ProcessRoles, node_id: i32, voters: &[QuorumVoter]) -> Option<String> {
     match (roles.controller, voters.iter().any(|voter| voter.node_id == node_id)) {
         (true, false) if !voters.is_empty() => {

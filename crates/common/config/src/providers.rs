@@ -1,8 +1,8 @@
 //! Config providers (KIP-297, KIP-421): placeholders of the form `${provider:[path:]key}` in a properties file.
 //!
 //! Supports Kafka's `EnvVarConfigProvider` (KIP-887), `FileConfigProvider` and `DirectoryConfigProvider` (KIP-632),
-//! with their `allowlist.pattern` and `allowed.paths` (KIP-993) parameters. Kafka leaves a placeholder that it cannot
-//! resolve as literal text, which can then become a password. Here that is an error.
+//! with their `allowlist.pattern` and `allowed.paths` (KIP-993) parameters. Kafka leaves an unresolvable placeholder as
+//! literal text, so the placeholder itself can end up being used as a password. Thalweg reports an error instead.
 
 use crate::listener_configs::prefixed_config_def;
 use crate::{ConfigType, Properties, list_items, node_row};
@@ -84,11 +84,13 @@ pub fn resolve_placeholders(
     Ok(resolved)
 }
 
-/// Checks that a config value contains no placeholder.
+/// Checks that a config value contains no unresolved placeholder.
 ///
-/// In a password, the shell form `${NAME}` also counts. Elsewhere it can be a group reference in a regular expression.
+/// In a password config, the shell-style form `${NAME}` is also rejected. It is allowed in other configs, where it can
+/// refer to a capture group of a regular expression.
 ///
 /// # Errors
+///
 /// Returns an error that names the config, but not its value.
 pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
     let row = node_row(key).or_else(|| prefixed_config_def(key));

@@ -47,7 +47,7 @@ fn parses_kafka_default_server_properties() {
 }
 
 #[test]
-fn unsupported_security_configs_fail_and_unknown_configs_warn() {
+fn unsupported_config_prevents_startup_only_if_it_affects_security() {
     for unsafe_line in [
         "authorizer.class.name=com.example.OwnAuthorizer",
         "principal.builder.class=x.Y",
@@ -81,8 +81,9 @@ fn listener_prefixed_configs_take_precedence() {
     assert_eq!(config.security_protocol_for("CONTROLLER"), crate::SecurityProtocol::Plaintext);
 }
 
-/// Observed in Kafka 4.4.0: `connections.max.reauth.ms` takes effect with a listener prefix, while these configs are
-/// silently ignored. Thalweg refuses to start with them and rejects them in an alter request.
+/// In Kafka 4.4.0, `connections.max.reauth.ms` takes effect with a listener prefix, but the other configs in this test
+/// are silently ignored when prefixed. Thalweg rejects those prefixed configs, both at startup and in a request to
+/// alter configs.
 #[test]
 fn rejects_listener_configs_that_kafka_4_4_0_ignores() {
     let config = read("listener.name.plaintext.connections.max.reauth.ms=5000").unwrap();
@@ -117,8 +118,8 @@ fn errors_name_the_invalid_config() {
     }
 }
 
-/// With these settings the node's addresses or identity would differ from its config file. Kafka does not start with
-/// any of them either.
+/// With any of these settings, the node's actual addresses or node ID would differ from what its config file says.
+/// Kafka also refuses to start with each of them.
 #[test]
 fn conflicting_listeners_and_ids_prevent_startup() {
     let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT,CONTROLLER:PLAINTEXT";
@@ -163,7 +164,8 @@ fn conflicting_listeners_and_ids_prevent_startup() {
     }
 }
 
-/// Regression test: such a node opened a port that the user had not configured.
+/// Regression test: a standalone node without a controller listener used to open a port that the user had not
+/// configured.
 #[test]
 fn standalone_node_needs_no_controller_listener() {
     let standalone = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092\nlog.dirs=/d\n";
@@ -242,7 +244,7 @@ fn all_defaults_pass_validation() {
 }
 
 #[test]
-fn ranges_and_allowed_values_are_validated() {
+fn config_values_outside_range_or_allowed_list_are_rejected() {
     let check = |name: &str, value: &str| node_row(name).unwrap().check(value).is_ok();
     assert!(check("compression.gzip.level", "-1") && check("compression.gzip.level", "9"));
     assert!(!check("compression.gzip.level", "0") && !check("compression.gzip.level", "10"));
@@ -266,7 +268,7 @@ fn topic_config_falls_back_to_node_synonyms() {
 }
 
 #[test]
-fn topic_overrides_are_validated_together() {
+fn invalid_unknown_or_conflicting_topic_overrides_are_rejected() {
     let check = |pairs: &[(&str, &str)]| {
         validate_topic(&pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect())
     };
@@ -277,7 +279,7 @@ fn topic_overrides_are_validated_together() {
 }
 
 #[test]
-fn described_topics_show_sources_and_synonyms() {
+fn described_topic_configs_include_source_and_synonyms() {
     let none = BTreeMap::new();
     let file = BTreeMap::from([("log.retention.hours".to_owned(), "3".to_owned())]);
     let overrides = BTreeMap::from([("segment.bytes".to_owned(), "2097152".to_owned())]);
@@ -330,9 +332,11 @@ fn group_config_synonyms_name_the_broker_config() {
     );
 }
 
-/// S45: a password is never exposed, wherever it was set, and unknown configs are treated as sensitive.
+/// DescribeConfigs must never return a password, regardless of where it was set, and must treat unknown configs as
+/// sensitive (S45 in docs/internals/attacks.md).
+/// Covers attack S45 of `docs/internals/attacks.md`.
 #[test]
-fn s45_describe_configs_hides_secrets() {
+fn describe_configs_hides_secrets() {
     let passwords: Vec<_> = crate::node_rows().iter().filter(|row| row.config_type == ConfigType::Password).collect();
     assert!(passwords.len() > 5);
     let of_listener = "listener.name.clients.plain.sasl.jaas.config";
@@ -356,9 +360,9 @@ fn every_node_config_is_found_by_name() {
     assert!(crate::node_rows().iter().all(|row| crate::node_row(row.name).is_some_and(|found| found.name == row.name)));
 }
 
-/// Matches the responses of Apache Kafka 4.4.0 in its `DynamicGroupConfigIntegrationTest`.
+/// The expected values are the responses that Apache Kafka 4.4.0 gives in its `DynamicGroupConfigIntegrationTest`.
 #[test]
-fn group_config_synonyms_list_every_broker_layer() {
+fn group_config_synonyms_list_dynamic_static_and_default_broker_values() {
     use crate::ConfigSource::{Default, DynamicBroker, DynamicDefaultBroker, StaticBroker};
     let set = |value: &str| BTreeMap::from([("group.consumer.assignment.interval.ms".to_owned(), value.to_owned())]);
     let node = ConfigOverrides { broker: &set("1"), default_broker: &set("2"), file: &set("3") };

@@ -23,20 +23,22 @@ pub struct TieredStorageConfig {
     pub metadata_replicas: i16,
 }
 
-/// The deleted topic that a new topic restores (`thalweg.remote.log.restore.source`).
+/// Identifies the deleted topic whose data in tiered storage is restored into a new topic
+/// (`thalweg.remote.log.restore.source`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreSource {
     /// The deleted topic's ID.
     pub topic_id: Uuid,
-    /// The first leader epoch of the new topic. It exceeds all epochs of the old topic's records, because epochs in a
-    /// log must increase.
+    /// The initial leader epoch of the new topic. It is higher than every leader epoch in the deleted topic's records,
+    /// because leader epochs within a log must increase.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl RestoreSource {
-    /// The name of the topic config.
+    /// The name of the topic config that holds the restore source.
     pub const CONFIG: &str = "thalweg.remote.log.restore.source";
-    /// Upper bound for the first epoch, which leaves room for future leader changes.
+    /// The upper bound for a restored topic's initial leader epoch. It leaves room for later leader changes to increase
+    /// the epoch.
     const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
 }
 
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn tiered_topic_requires_compatible_configs() {
+    fn tiered_storage_is_rejected_with_incompatible_topic_or_broker_configs() {
         let tiered = "remote.storage.enable=true";
         assert_eq!(check("", tiered), Ok(()));
         assert_eq!(

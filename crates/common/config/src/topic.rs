@@ -44,7 +44,7 @@ pub const ROWS: &[Row] = &[
     Row { name: "segment.index.bytes", config_type: ConfigType::Int, default: Some("10485760"), valid_values: "[4,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     Row { name: "segment.jitter.ms", config_type: ConfigType::Long, default: Some("0"), valid_values: "[0,...]", update: Update::ReadOnly, support: ConfigSupport::Unimplemented },
     Row { name: "segment.ms", config_type: ConfigType::Long, default: Some("604800000"), valid_values: "[1,...]", update: Update::ReadOnly, support: ConfigSupport::Implemented },
-    // Thalweg-specific: the deleted topic that this one restores.
+    // Thalweg-specific: the deleted topic whose data in tiered storage is restored into this topic.
     Row { name: "thalweg.remote.log.restore.source", config_type: ConfigType::String, default: Some(""), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },
     Row { name: "unclean.leader.election.enable", config_type: ConfigType::Boolean, default: Some("false"), valid_values: "", update: Update::ReadOnly, support: ConfigSupport::Implemented },
 ];

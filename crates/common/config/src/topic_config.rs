@@ -1,5 +1,5 @@
-//! A topic's typed effective configuration. Its own overrides take precedence over the node's values, and those over
-//! Kafka's defaults.
+//! A topic's effective configuration, parsed into typed values. Topic overrides take precedence over node configs,
+//! which take precedence over Kafka's defaults.
 
 use crate::list::list_items;
 use crate::synonyms::node_synonyms;
@@ -11,9 +11,9 @@ use types::ConfigError;
 /// The durability guarantee of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Acknowledged or visible records are on disk.
+    /// Records are synced to disk before they are acknowledged or become visible to consumers.
     Fsync,
-    /// Acknowledged or visible records are in the page cache, as in Kafka.
+    /// Records may be only in the page cache when they are acknowledged or become visible to consumers, as in Kafka.
     PageCache,
 }
 
@@ -40,7 +40,8 @@ pub struct TopicConfig {
     pub delete: bool,
     /// compression.type.
     pub compression: CompressionType,
-    /// durability.
+    /// The topic's `durability` config, which determines whether records are synced to disk before they are
+    /// acknowledged.
     pub durability: Durability,
     /// max.message.bytes.
     pub message_bytes_max: usize,
@@ -82,7 +83,8 @@ pub struct TopicConfig {
     pub value_schema_validation: bool,
     /// The settings of tiered storage; `None` when the topic is not tiered.
     pub remote_log: Option<RemoteLogConfig>,
-    /// `remote.log.delete.on.disable` for a topic that is not tiered: its remaining remote segments are deleted.
+    /// Whether any remaining remote segments are deleted. True if tiered storage is disabled for the topic and
+    /// `remote.log.delete.on.disable` is set.
     pub remote_delete_on_disable: bool,
 }
 
@@ -99,7 +101,7 @@ pub struct RemoteLogConfig {
     pub copy_lag_ms: i64,
     /// remote.copy.lag.bytes; -1 for never.
     pub copy_lag_bytes: i64,
-    /// `thalweg.remote.log.restore.source`: the deleted topic that this one restores.
+    /// `thalweg.remote.log.restore.source`: the deleted topic whose data in tiered storage is restored into this topic.
     pub restore_source: Option<RestoreSource>,
 }
 
@@ -184,7 +186,8 @@ impl Source<'_> {
         self.get_string(name).eq_ignore_ascii_case("true")
     }
 
-    /// Returns a tiered topic's settings, replacing sentinel values with the configs they refer to.
+    /// Returns a tiered topic's settings with special values resolved. For example, a `local.retention.ms` of -2 is
+    /// replaced by the value of `retention.ms`.
     fn remote_log(&self) -> Result<RemoteLogConfig, ConfigError> {
         let or = |name: &str, sentinel: i64, other: i64| {
             self.get_i64(name).map(|number| if number == sentinel { other } else { number })

@@ -113,7 +113,7 @@ fn matches_duration_units(mut text: &str, units: &[char]) -> bool {
     text.is_empty()
 }
 
-/// Parses a `match` value into pairs of client attribute and regular expression.
+/// Parses the `match` config of a client metrics subscription into pairs of client attribute and regular expression.
 ///
 /// # Errors
 ///
@@ -137,15 +137,15 @@ pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, 
     Ok(list_items(value).map(pattern).collect::<Result<_, String>>()?)
 }
 
-/// The client attributes that a subscription can match. Kafka also supports the source port, which does not identify a
-/// client.
+/// The client attributes that a client metrics subscription can match. Kafka can also match the source port, which is
+/// omitted here because it does not identify a client.
 pub(crate) const KEYS: [&str; 5] =
     ["client_id", "client_instance_id", "client_software_name", "client_software_version", "client_source_address"];
 
 pub(crate) const MAX_REGEX_BYTES: usize = 1 << 18;
 
-/// The maximum number of expressions per subscription. `MAX_REGEX_BYTES` limits the compiled and run-time size of
-/// each.
+/// The maximum number of regular expressions in one client metrics subscription. `MAX_REGEX_BYTES` separately limits
+/// the memory that each expression uses, both when compiled and while matching.
 pub(crate) const MAX_PATTERNS: usize = 16;
 
 #[cfg(test)]
@@ -169,7 +169,8 @@ mod tests {
         }
     }
 
-    /// Regression test: -7 was accepted. Apache Kafka 4.4.0 also rejects values below the minimum.
+    /// Regression test: `log.cleaner.dedupe.buffer.size=-7` used to be accepted. Apache Kafka 4.4.0 also rejects values
+    /// below 1 MiB.
     #[test]
     fn cleaner_dedupe_buffer_must_be_at_least_1_mib() {
         let name = "log.cleaner.dedupe.buffer.size";

@@ -26,9 +26,9 @@ impl<'a> Values<'a> {
         self.set.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Returns whether no quorum or controller listener is configured. A combined broker and controller then forms a
-    /// single-node quorum that no other node can join, and needs no controller socket. Kafka rejects such a
-    /// configuration.
+    /// Returns whether neither a controller quorum nor a controller listener is configured. In that case a node with
+    /// both roles forms a single-node quorum that no other node can join, so it needs no controller socket. Kafka does
+    /// not allow this configuration.
     pub(crate) fn has_no_quorum(&self) -> bool {
         let names = ["controller.listener.names", "controller.quorum.bootstrap.servers", "controller.quorum.voters"];
         names.iter().all(|name| self.get_explicit(name).is_none())

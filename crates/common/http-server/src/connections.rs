@@ -1,8 +1,9 @@
-//! Connection limits and deadlines of a listener, for HTTP and for the Postgres protocol.
+//! Connection limits and timeouts of a listener, for HTTP and for the Postgres protocol.
 //!
-//! A connection is *busy* while the server works for it, and *idle* otherwise. Only busy connections count against the
-//! limits. A few more connections may be open, and when those run out too, the oldest idle one is closed. Idle
-//! connections therefore cannot lock other clients out, and a client over a limit gets an error instead of a timeout.
+//! A connection is *busy* while the server is handling a request or session on it, and *idle* otherwise. Only busy
+//! connections count against the limits. A few spare connections may be open beyond each limit, and when the spares are
+//! used up too, the oldest idle connection is closed. Idle connections therefore cannot lock other clients out, and a
+//! client that exceeds a limit gets an error response instead of a timeout.
 
 use crate::limit_error::LimitError;
 use crate::memory::MemoryBudget;
@@ -23,15 +24,16 @@ pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a client may leave a response unread.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many connections may be open beyond each limit.
+/// How many connections may be open in addition to each connection limit. The spare connections let the server send an
+/// error response to clients that exceed the limit.
 pub(crate) const SPARE_CONNECTIONS: usize = 32;
 
 /// The limits of a listener.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The maximum number of busy connections.
+    /// The maximum number of connections on which a request or session is being handled. Idle connections do not count.
     pub connections: usize,
-    /// The maximum number of busy connections from one IP address.
+    /// The maximum number of connections from one IP address on which a request or session is being handled.
     pub connections_per_address: usize,
     /// The memory for request and response bodies. Listeners of one process should share it.
     pub memory: Arc<MemoryBudget>,
@@ -60,13 +62,13 @@ struct State {
     requests: Cell<usize>,
     /// Whether the current request is waiting for the body of a client that has not authenticated.
     is_awaiting_body: Cell<bool>,
-    /// When the connection is closed if it is still idle.
+    /// The time at which the connection will be closed if it is still idle.
     idle_deadline: Cell<Instant>,
-    /// When a write first blocked, if it is still blocked.
+    /// The time since which writes to the socket have been blocked, or `None` if they are not blocked.
     write_blocked_since: Cell<Option<Instant>>,
 }
 
-/// Keeps a connection busy until it is dropped.
+/// Marks a connection as in use until this guard is dropped.
 pub struct BusyGuard(Connection);
 
 impl Drop for BusyGuard {
@@ -95,15 +97,18 @@ impl Connection {
         self.0.address
     }
 
-    /// Returns the address that limits apply to.
+    /// Returns the address under which this client's connections are counted for limits: the /64 network for IPv6, or
+    /// the client's own address for IPv4.
     pub(crate) fn group(&self) -> IpAddr {
         address_group(self.0.address)
     }
 
-    /// Marks the connection as busy, for one request or for one session.
+    /// Marks the connection as in use for the duration of one request or session.
     ///
     /// # Errors
-    /// Returns 429 if the client's address has too many busy connections, and 503 if the listener has.
+    ///
+    /// Returns 429 if too many connections from the client's address are in use, and 503 if too many are in use on the
+    /// whole listener.
     pub fn mark_busy(&self) -> Result<BusyGuard, LimitError> {
         if let Some(listener) = self.0.listener.upgrade() {
             listener.check_busy_limits(self.group())?;
@@ -112,7 +117,8 @@ impl Connection {
         Ok(BusyGuard(self.clone()))
     }
 
-    /// Makes a busy connection count as idle, or as busy again.
+    /// Sets whether the server is waiting for the request body of an unauthenticated client. During that wait, the
+    /// connection counts as idle even though it has a request in progress.
     pub(crate) fn set_awaiting_body(&self, is_paused: bool) {
         self.0.is_awaiting_body.set(is_paused);
     }
@@ -121,7 +127,8 @@ impl Connection {
     pub(crate) fn record_write(&self, is_blocked: bool) {
         match (is_blocked, self.0.write_blocked_since.get()) {
             (true, None) => self.0.write_blocked_since.set(Some(Instant::now())),
-            // The last bytes of a large response are written after its request has ended.
+            // A blocked write has made progress, so restart the idle timeout. The last bytes of a large response are
+            // written after its request has ended, when the connection already counts as idle.
             (false, Some(_)) => {
                 self.0.write_blocked_since.set(None);
                 self.0.idle_deadline.set(Instant::now() + IDLE_TIMEOUT);
@@ -140,7 +147,8 @@ impl Connection {
     }
 }
 
-/// Returns the /64 network of an IPv6 address, because one host usually has all of it, and any other address unchanged.
+/// Returns the address that per-client limits apply to. For a non-loopback IPv6 address this is its /64 network,
+/// because one host usually controls a whole /64. Any other address is returned unchanged.
 pub(crate) fn address_group(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V6(address) if !address.is_loopback() => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
@@ -153,7 +161,8 @@ impl Connections {
         Rc::new(Connections { limits, open: RefCell::default() })
     }
 
-    /// Makes room for a connection from `address`. Returns false if all connections that it could replace are busy.
+    /// Makes room for a new connection from `address`, closing an idle connection if necessary. Returns false if there
+    /// is no room and every connection that could be closed is in use.
     pub(crate) fn try_free_slot(&self, address: IpAddr) -> bool {
         self.open.borrow_mut().retain(|(task, _)| !task.is_finished());
         if self.count(|other| other.group() == address) >= self.limits.connections_per_address + SPARE_CONNECTIONS {
@@ -167,8 +176,8 @@ impl Connections {
         self.open.borrow_mut().push((task, connection));
     }
 
-    /// Closes the oldest idle connection of `address`, or else of the address that has the most idle connections.
-    /// Returns false if there is none.
+    /// Closes the oldest idle connection from `address`. If `address` is `None`, uses the address that has the most
+    /// idle connections. Returns false if there is no idle connection to close.
     pub(crate) fn evict_idle(&self, address: Option<IpAddr>) -> bool {
         let mut open = self.open.borrow_mut();
         let idle = || open.iter().enumerate().filter(|(_, (_, connection))| !connection.is_busy());

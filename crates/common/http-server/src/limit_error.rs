@@ -6,7 +6,7 @@
 pub struct LimitError {
     /// The HTTP status: 400, 408, 413, 429 or 503.
     pub status: u16,
-    /// The limit, and what the client can do about it.
+    /// A message that names the exceeded limit and says what the client can do about it.
     pub message: String,
 }
 

@@ -15,7 +15,8 @@ use tokio::task::spawn_local;
 /// The pause after a failed accept(2), for example while the process has no free file descriptor.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The idle time before TCP keepalive probes, which end the sessions and streams of hosts that have vanished.
+/// How long a connection is idle before TCP keepalive probes start. The probes detect clients that disappeared without
+/// closing, so that their sessions and streams can be ended.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// The security settings and limits of a listener.
@@ -104,7 +105,8 @@ impl Listener {
         Ok(Listener { socket, address, tls, limits, allows_any_host: !address.ip().is_loopback() })
     }
 
-    /// Accepts any `Host` header even on loopback, for a read-only endpoint that sidecar proxies forward to.
+    /// Makes the listener accept any `Host` header, even if it is bound to loopback. Use this for a read-only endpoint
+    /// that receives requests forwarded by a sidecar proxy.
     #[must_use]
     pub fn allowing_any_host(self) -> Listener {
         Listener { allows_any_host: true, ..self }
@@ -161,7 +163,8 @@ impl Listener {
                 }
             });
             connections.add(task.abort_handle(), connection);
-            // Lets the new connection read its request before a later one can evict it.
+            // Yield so that the new connection can read its request. Until it does, it counts as idle and could be
+            // closed to make room for the next connection.
             tokio::task::yield_now().await;
         }
     }

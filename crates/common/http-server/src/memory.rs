@@ -1,7 +1,8 @@
 //! The memory budget for request and response bodies, shared by all listeners of a process.
 //!
-//! One client can use at most a quarter of the budget, so that it cannot starve the others. Requests before login are
-//! not charged: their size and their number are bounded, and they must not use up the memory of real users.
+//! One client can use at most a quarter of the budget, so that it cannot starve other clients. Requests from
+//! unauthenticated clients do not count against the budget, so they cannot use up the memory of authenticated users.
+//! Their size and number are limited separately.
 
 use crate::limit_error::LimitError;
 use parking_lot::Mutex;
@@ -55,7 +56,8 @@ impl MemoryBudget {
             );
             return Err(LimitError::new(429, message));
         }
-        // A response that is already built can exceed its owner's share. The excess must not lock out other clients.
+        // A client can exceed its share, because a response that is already built is always charged in full. Count each
+        // client only up to its share, so that the excess does not cause other clients' requests to be rejected.
         let within_shares = || usage.by_owner.values().map(|used| share.min(*used)).sum::<usize>();
         if usage.total + bytes > self.total_bytes && within_shares() + bytes > self.total_bytes {
             return Err(LimitError::new(503, "the server has no memory left for requests; retry later"));
@@ -64,7 +66,7 @@ impl MemoryBudget {
     }
 }
 
-/// Memory that is charged to one client until this is dropped.
+/// Memory that counts against one client's share of the budget until this reservation is dropped.
 pub(crate) struct Reservation {
     budget: Arc<MemoryBudget>,
     owner: Owner,
@@ -100,7 +102,8 @@ impl Reservation {
         if bytes > self.bytes { self.grow(bytes - self.bytes) } else { Ok(()) }
     }
 
-    /// Sets the reservation to `bytes`, even beyond the budget: the memory is already in use.
+    /// Sets the reservation to `bytes`. This succeeds even if it exceeds the budget, because the memory has already
+    /// been allocated.
     pub(crate) fn set(&mut self, bytes: usize) {
         if bytes != self.bytes {
             self.budget.usage.lock().charge(&self.owner, self.bytes, bytes);
@@ -127,8 +130,8 @@ impl Usage {
     }
 }
 
-/// Estimates the memory of `text` and of its JSON tree. Separators inside strings count too, because schemas are JSON
-/// documents in strings.
+/// Estimates the memory needed to hold `text` and its parsed JSON tree, by counting JSON separator characters.
+/// Separators inside strings are counted too, because a schema is a JSON document embedded in a string.
 pub(crate) fn estimate_parsed_size(text: &[u8]) -> usize {
     let values = text.iter().filter(|byte| matches!(byte, b',' | b':' | b'[' | b'{')).count();
     2 * text.len() + values * JSON_VALUE_BYTES

@@ -18,14 +18,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum body size before a client has authenticated. A login form fits.
+/// The maximum request body size for a client that has not authenticated. It is large enough for a login form.
 const MAX_ANONYMOUS_BODY_BYTES: usize = 16 << 10;
 /// The maximum body size for an authenticated client.
 const BODY_BYTES_MAX: usize = 16 << 20;
-/// The memory that every authenticated request is charged for its headers and its handler. This also limits the
-/// concurrent requests of one user, including those whose client has disconnected.
+/// The fixed amount of memory charged to every authenticated request for its headers and its handler. The charge also
+/// limits how many concurrent requests one user can have, including requests that keep running after the client has
+/// disconnected.
 pub(crate) const REQUEST_BYTES: usize = 256 << 10;
-/// How much longer a body may take than it would at [`MIN_BODY_BYTES_PER_SECOND`].
+/// The grace period for receiving a request body, in addition to the time that the body would take at
+/// [`MIN_BODY_BYTES_PER_SECOND`].
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_BODY_BYTES_PER_SECOND: u32 = 4096;
 /// How long a streamed body may pause between chunks.
@@ -139,11 +141,14 @@ impl Request {
         pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
     }
 
-    /// Raises the body limit from 16 KiB to 16 MiB, once the client may use the service. Memory is charged to `user`,
-    /// or to the client's address if it needs no login.
+    /// Marks the request as coming from a client that is allowed to use the service, which raises the body size limit
+    /// from 16 KiB to 16 MiB. The request's memory is charged to `user`, or to the client's address if no login is
+    /// required.
     ///
     /// # Errors
-    /// Returns 429 if the client's other requests and unread responses use up its share of the memory budget.
+    ///
+    /// Returns 429 if the client's other requests and unread responses already use its whole share of the memory
+    /// budget.
     pub fn set_authenticated(&mut self, user: Option<Arc<str>>) -> Result<(), LimitError> {
         self.is_authenticated = true;
         if let Some(user) = user {
@@ -193,7 +198,8 @@ impl Request {
         self.read_chunk(Instant::now() + STREAM_TIMEOUT).await
     }
 
-    /// Returns the memory of all chunks so far to the budget, except for the bytes that are still `buffered`.
+    /// Releases the memory reserved for the body chunks read so far, except for the `buffered` bytes that the caller
+    /// still holds.
     pub fn release_chunks(&mut self, buffered: &[u8]) {
         self.memory.borrow_mut().set(REQUEST_BYTES + estimate_parsed_size(buffered));
     }
@@ -214,8 +220,9 @@ impl Request {
         }
     }
 
-    /// Checks the `Host` and `Origin` headers to reject requests from other sites' pages. A public listener accepts any
-    /// host name, and pages served from that same host.
+    /// Checks the `Host` and `Origin` headers, to reject requests that a browser sends on behalf of another website. A
+    /// loopback listener accepts only loopback names in both headers. A public listener accepts any `Host`, and also an
+    /// `Origin` that equals the `Host`.
     pub(crate) fn has_valid_host_and_origin(&self, is_for_others: bool) -> bool {
         let origin =
             self.header(ORIGIN.as_str()).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));

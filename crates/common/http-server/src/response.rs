@@ -7,7 +7,8 @@ use hyper::header::{
     WWW_AUTHENTICATE,
 };
 
-/// The content type of server-sent events. Pages served from this machine may read them across origins.
+/// The content type of server-sent events. Responses of this type allow cross-origin access from web pages served by
+/// this machine.
 pub const EVENTS: &str = "text/event-stream";
 
 impl From<LimitError> for Response {
@@ -46,7 +47,8 @@ impl Response {
         if self.content_type.as_deref() == Some(EVENTS) {
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             headers.insert(VARY, HeaderValue::from_static("origin"));
-            // A browser treats a page from another port on this machine as a different origin.
+            // Add a CORS header, because a browser treats a page from another port on this machine as a different
+            // origin.
             headers.extend(origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
         }
         if let Some(value) = self.content_type.and_then(|value| HeaderValue::try_from(value).ok()) {

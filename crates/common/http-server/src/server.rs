@@ -28,10 +28,11 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 /// How long input is discarded before a connection is closed. Closing with unread input would reset the connection,
 /// and the client would not see why its request was rejected.
 const CLOSE_LINGER: Duration = Duration::from_secs(5);
-/// Smaller responses fit a socket's send buffer, so they are not charged to the memory budget.
+/// The minimum size of a response that counts against the memory budget. Smaller responses are exempt because they fit
+/// in the socket's send buffer.
 const MIN_CHARGED_RESPONSE_BYTES: usize = 16 << 10;
 
-/// The memory that a streamed response is charged for the records that its handler has fetched.
+/// The fixed amount of memory charged to a streamed response, to cover the records that its handler has fetched.
 const STREAM_BYTES: usize = 1 << 20;
 
 struct Server<H> {
@@ -84,7 +85,7 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
             Ok::<_, Infallible>(response)
         });
         let mut builder = hyper::server::conn::http1::Builder::new();
-        // The listener enforces the deadline for headers.
+        // Disable hyper's header timeout, because the listener enforces its own.
         builder.header_read_timeout(None).max_buf_size(HEADER_BYTES_MAX);
         builder.serve_connection(TokioIo::new(stream), service).await
     }
@@ -115,7 +116,7 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
     }
 }
 
-/// A body that is being sent. It keeps its connection busy.
+/// A response body that is being sent. Its connection counts as in use until the body is dropped.
 struct InFlightBody {
     body: Body,
     /// The memory of a streamed body. The stream is aborted if it outgrows the client's share.
@@ -132,7 +133,8 @@ impl hyper::body::Body for InFlightBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, LimitError>>> {
         let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context)) else { return Poll::Ready(None) };
-        // Chunks like this one may be queued, in the handler, in its fetched records, and in the write buffer.
+        // Estimate the stream's memory from the size of this chunk. Besides the queued chunks, up to three more may
+        // exist: one in the handler, one in the handler's fetched records, and one in the write buffer.
         let bytes = STREAM_BYTES + (MAX_QUEUED_CHUNKS + 3) * frame.data_ref().map_or(0, Bytes::len);
         Poll::Ready(Some(self.stream_memory.as_mut().map_or(Ok(()), |memory| memory.grow_to(bytes)).map(|()| frame)))
     }

@@ -6,7 +6,8 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
-/// The stack of a service's thread: as large as a main thread's, which the SQL nesting limits are tested against.
+/// The stack size of a service's thread. It equals the stack size of a main thread, because the nesting limits for SQL
+/// statements are tested with that size.
 const STACK_BYTES: usize = 8 << 20;
 
 /// A running service. It stops when dropped.

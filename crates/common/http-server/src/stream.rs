@@ -9,7 +9,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
-/// The byte stream of an accepted connection. It reports blocked writes to its listener, which enforces the deadline.
+/// The byte stream of an accepted connection. It reports blocked writes to the listener, which closes the connection if
+/// writes stay blocked for too long.
 pub struct Stream {
     transport: Either<TcpStream, Box<network::TlsSocket>>,
     connection: Connection,

@@ -53,9 +53,10 @@ async fn send_request(address: std::net::SocketAddr, headers: &str) -> String {
     response
 }
 
-/// In a DNS rebinding attack, a page whose name resolves to 127.0.0.1 sends its own name as the host.
+/// In a DNS rebinding attack, the attacker's domain resolves to 127.0.0.1, so the browser reaches the local server but
+/// sends the attacker's domain in the `Host` header.
 #[tokio::test]
-async fn foreign_host_or_origin_is_rejected() {
+async fn loopback_listener_rejects_non_local_host_or_origin_header() {
     let listener = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("loopback");
     let address = listener.address();
     let echo = |mut request: super::Request| async move {

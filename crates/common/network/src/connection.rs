@@ -1,10 +1,11 @@
-//! Server-side connection: one task that reads, splits frames, calls the service, and sends the responses in order.
+//! Server-side connection: one task that reads from the socket, splits the input into frames, calls the service, and
+//! sends the responses in order.
 //!
 //! Each time the task runs (a "turn"), it handles every complete frame that has arrived, and then sends every ready
 //! response with as few system calls as possible. It stops reading when the number or total size of queued responses
-//! exceeds its limit, including responses blocked behind one that is not ready. A peer that does not read therefore
-//! cannot make it buffer more (S12 in docs/internals/attacks.md). When requests take long, it yields to other
-//! connections between them.
+//! exceeds its limit. Responses that are waiting for an earlier response to become ready count toward those limits. A
+//! peer that does not read therefore cannot make the node buffer without bound (S12 in docs/internals/attacks.md). If
+//! requests take long to handle, the task yields to other connections between requests.
 
 pub(crate) mod input;
 mod output;
@@ -32,8 +33,8 @@ use tokio::time::{Duration, Instant, Sleep};
 
 /// Number of read-and-send rounds after which a busy connection yields.
 const IO_ROUNDS_BEFORE_YIELD: usize = 8;
-/// Frame processing time after which a connection yields. Most frames take microseconds, but one may make the node scan
-/// gigabytes (S16).
+/// How long a connection may process frames before it yields to other connections. Most frames take microseconds, but a
+/// single request can make the node scan gigabytes (S16 in docs/internals/attacks.md).
 const FRAME_TIME_BEFORE_YIELD: Duration = Duration::from_millis(1);
 
 /// How long a connection closed by the node waits for the peer to read its last responses and close.
@@ -66,15 +67,15 @@ enum End {
     Abnormal(String),
 }
 
-/// A response's slot in request order.
+/// An entry in the connection's response queue, which keeps responses in request order.
 enum ResponseSlot {
     Ready(OutgoingResponse),
     Waiting(Pending),
     Close(String),
 }
 
-/// Tracks the frame processing time of one turn. The clock is read only from the second frame on, so a client with one
-/// request in flight pays nothing.
+/// Tracks how long a connection's task has spent processing frames since it last yielded. The clock is read only from
+/// the second frame on, so there is no overhead for a client with one request in flight.
 #[derive(Default)]
 struct FrameTimeBudget {
     frames: usize,
@@ -83,7 +84,7 @@ struct FrameTimeBudget {
 }
 
 impl FrameTimeBudget {
-    /// Returns whether another frame may be handled in this turn.
+    /// Returns whether the connection may handle another frame before it has to yield to other connections.
     fn can_handle_frame(&mut self) -> bool {
         if self.frames > 0 && !self.is_exhausted {
             let now = Instant::now();
@@ -99,7 +100,7 @@ struct Connection<S: Service> {
     resources: ConnectionResources<S>,
     input: ReceiveBuffer<Rc<BufferPool>>,
     replies: VecDeque<ResponseSlot>,
-    /// The frame that blocks the handling of later frames.
+    /// The pending reply to a request that later requests depend on. No further frames are handled until it resolves.
     blocking_reply: Option<BlockingReply>,
     /// Wire size of the ready responses in `replies`, in bytes.
     ready_bytes: usize,
@@ -152,8 +153,9 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
     let (mut is_registered, mut ending_seen) = (false, false);
     let mut idle = pin!(tokio::time::sleep(connection.resources.options.idle_max.unwrap_or(Duration::ZERO)));
     let end = std::future::poll_fn(|cx| {
-        // A task keeps its waker, so one poll suffices until shutdown starts. This matters because each poll takes a
-        // lock shared by all connections. A poll without coop budget does not register the waker.
+        // Poll the shutdown future only once, to register the waker, and then again when shutdown has started. The
+        // task's waker never changes, and each poll takes a lock shared by all connections. A poll made after Tokio's
+        // cooperative scheduling budget has run out does not register the waker, so it must be repeated.
         let may_end = !is_registered || connection.resources.shutdown.is_newly_started();
         is_registered = is_registered || tokio::task::coop::has_budget_remaining();
         if may_end && !ending_seen && ending.as_mut().poll(cx).is_ready() {
@@ -177,21 +179,23 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, resources:
     })
     .await;
     if ending_seen {
-        // Boxed so that its buffer does not enlarge every connection's future (S13).
+        // Box the `linger` future so that its buffer does not increase the size of every connection's future (S13 in
+        // docs/internals/attacks.md).
         Box::pin(linger(connection.transport.socket())).await;
     }
 }
 
-/// Schedules the task to run again after all other tasks and after the runtime has polled the sockets. A task that
-/// simply wakes itself may be polled about sixty times before that, which delays newly arrived requests.
+/// Schedules the task to run again after all other tasks have run and the runtime has polled the sockets. A task that
+/// simply wakes itself can be polled about sixty times before the runtime polls the sockets, which delays newly arrived
+/// requests.
 fn wake_after_io_poll(cx: &mut Context<'_>) {
     // The first poll hands the waker to the runtime, which is all that is needed.
     let _pending = pin!(tokio::task::yield_now()).poll(cx);
 }
 
-/// Shuts down the write side and drains input until the peer closes too. Closing with unread requests would make the
-/// kernel reset the connection, which discards responses that the peer has not read yet. It would then resend requests
-/// that were already acknowledged.
+/// Shuts down the write side of the socket and discards input until the peer closes its side. Closing a socket with
+/// unread requests would make the kernel reset the connection, which discards responses that the peer has not read yet.
+/// The peer would then resend requests that had already been acknowledged.
 async fn linger(stream: &TcpStream) {
     let socket = socket2::SockRef::from(stream);
     if socket.shutdown(std::net::Shutdown::Write).is_err() {
@@ -223,8 +227,8 @@ impl<S: Service> Connection<S> {
                 Err(end) => return Poll::Ready(end),
             }
             progress |= self.queue_ready_responses(cx);
-            // Send at most one file slice before yielding. The bytes after a response's last slice are sent before
-            // yielding too, since the peer cannot use the response without them.
+            // Send at most one chunk of file data before yielding. If only a response's trailing in-memory bytes
+            // remain, send them before yielding too, because the peer cannot use the response until it is complete.
             if should_yield && !self.output.is_empty() && !self.output.all_ranges_sent() {
                 break;
             }
@@ -270,7 +274,8 @@ impl<S: Service> Connection<S> {
             && self.blocking_reply.is_none()
             && self.replies.len() < self.resources.options.max_pipelined
             && unsent < self.resources.options.max_response_bytes
-            // Every connection may have one response, regardless of the memory that others use.
+            // A connection with no unsent responses may always accept a request, even if other connections have
+            // exhausted the shared response memory.
             && (unsent == 0 || !self.unsent_reservation.is_exhausted())
     }
 
@@ -370,7 +375,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Polls the reply that blocks later frames. Returns `true` if it has just resolved.
+    /// Polls the pending `Reply::Blocking`, if any, which must resolve before later frames are handled. Returns `true`
+    /// if it has just resolved.
     fn poll_blocking_reply(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(undecided) = &mut self.blocking_reply else { return false };
         let Poll::Ready(reply) = undecided.as_mut().poll(cx) else { return false };
@@ -426,8 +432,8 @@ impl<S: Service> Connection<S> {
         moved
     }
 
-    /// Closes a connection that has been idle too long, or that is slow while holding memory that others need. A
-    /// response that the service is still preparing keeps it open.
+    /// Closes the connection if it has been idle for too long, or if its peer is too slow while holding memory that
+    /// other connections need. A connection does not count as idle while the service is preparing a response for it.
     fn poll_idle(&mut self, cx: &mut Context<'_>, mut idle: Pin<&mut Sleep>) -> Poll<End> {
         let idle_max = self.resources.options.idle_max;
         let hold_deadline = self.memory_hold_deadline();
@@ -442,7 +448,8 @@ impl<S: Service> Connection<S> {
                 self.resources.options.observer.slow_request_closed();
                 return Poll::Ready(End::Abnormal(reason.to_owned()));
             }
-            // Check again later, since others may start waiting for memory.
+            // Schedule another check even if no other connection needs this connection's memory now, because one may
+            // start waiting for it later.
             let hold_deadline =
                 self.memory_hold_deadline().map(|hold_deadline| hold_deadline.max(now + CONTENDED_GRACE_PERIOD));
             let deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
@@ -456,13 +463,14 @@ impl<S: Service> Connection<S> {
         Poll::Pending
     }
 
-    /// Returns the deadline until which the connection may hold its memory while others need it.
+    /// Returns the time at which this connection is closed for being too slow if other connections need the memory that
+    /// it holds.
     fn memory_hold_deadline(&self) -> Option<Instant> {
         self.input.memory_hold_deadline().into_iter().chain(self.peer_read_deadline()).min()
     }
 
-    /// Returns the deadline by which the peer must read some of the responses available to it. Responses blocked behind
-    /// an earlier one that is not ready do not count.
+    /// Returns the time by which the peer must read some of its pending responses. Responses that are queued behind an
+    /// unfinished response are ignored, because the peer cannot read them yet.
     fn peer_read_deadline(&self) -> Option<Instant> {
         (self.output.memory_bytes() > 0).then(|| self.last_active + CONTENDED_GRACE_PERIOD)
     }

@@ -220,15 +220,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sends_the_port_and_reads_a_chunked_response() {
+    async fn client_round_trip_supports_explicit_port_and_chunked_encoding() {
         let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n1\r\n}\r\n0\r\n\r\n";
         let (request, body) = round_trip(chunked, 2).await;
         assert_eq!(request, "GET /keys HTTP/1.1\r\nhost: 127.0.0.1:PORT\r\n\r\n");
         assert_eq!(body.unwrap(), "{}");
     }
 
+    /// Covers attack S31 of `docs/internals/attacks.md`.
     #[tokio::test]
-    async fn s31_rejects_a_response_that_is_too_large_or_incomplete() {
+    async fn oversized_or_incomplete_http_response_is_rejected() {
         for response in ["HTTP/1.0 200 OK\r\n\r\n{ }", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{", "not HTTP"] {
             assert!(matches!(round_trip(response, 2).await.1, Err(HttpError::Transport(_))), "{response}");
         }

@@ -1,10 +1,15 @@
 //! Networking: listeners that accept and distribute connections, one task per connection that keeps responses in
 //! request order, and the client side of a connection.
 //!
-//! Invariants: one task owns a socket, and waits while another thread sends on its behalf. Memory grows only with the
-//! bytes received, and its total across connections is limited. Responses are sent in request order. Every queue is
-//! bounded. A malformed frame closes only its own connection. The server side knows frames and their sizes but not
-//! their content; only [`Channel`] reads headers. Everything runs on current-thread runtimes inside a `LocalSet`.
+//! Invariants:
+//!
+//! - One task owns each socket. If it offloads a send to another thread, it waits for that send to finish.
+//! - A connection's memory grows only with the bytes received, and the total across connections is limited.
+//! - Responses are sent in request order.
+//! - Every queue is bounded.
+//! - A malformed frame closes only its own connection.
+//! - The server side handles frames and their sizes but never parses their content. Only [`Channel`] reads headers.
+//! - Everything runs on current-thread runtimes inside a `LocalSet`.
 
 mod config_providers;
 mod connection;

@@ -28,9 +28,10 @@ const ACCEPT_QUEUE_CAPACITY: usize = 256;
 /// Backoff after a failed accept (usually EMFILE), so that the acceptor does not spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Name prefix of the congestion control algorithms that pace with a kernel timer.
+/// The name prefix of the TCP congestion control algorithms (BBR) that use a kernel timer to space out, or pace,
+/// outgoing segments.
 const PACED_ALGORITHM_PREFIX: &[u8] = b"bbr";
-/// A congestion control algorithm without pacing that every Linux kernel has.
+/// A TCP congestion control algorithm that does not pace outgoing segments and is available in every Linux kernel.
 const UNPACED_ALGORITHM: &[u8] = b"reno";
 
 /// A bound socket.
@@ -123,7 +124,7 @@ impl Listener {
     }
 }
 
-/// Starts listening on a reserved socket.
+/// A handle to a socket that is bound but not yet listening. Use it to start listening later.
 pub struct ReservedSocket {
     socket: socket2::Socket,
     backlog: i32,
@@ -155,10 +156,12 @@ pub struct Acceptor {
     congestion_control: Option<Arc<[u8]>>,
 }
 
-/// Makes a listener's connections start without pacing if the system's congestion control paces. A local connection has
-/// no congestion, and a timer per segment costs three times as much as sending it (docs/internals/hot-path.md). A
-/// connection that has started pacing never stops, so this must be set before accepting. Returns the algorithm to
-/// restore for remote connections.
+/// Makes a listener's connections start with an unpaced congestion control algorithm if the system default paces
+/// segments, as BBR does. Returns the system default, which must be restored on connections from other machines.
+///
+/// Pacing is useless on local connections, which have no congestion, and its timer costs three times as much as sending
+/// the segment (docs/internals/hot-path.md). A connection that has started pacing never stops, so the algorithm must be
+/// changed before connections are accepted.
 fn disable_pacing(socket: &socket2::Socket) -> Option<Arc<[u8]>> {
     let name = socket.tcp_congestion().ok()?;
     let name = name.split(|byte| *byte == 0).next().filter(|name| name.starts_with(PACED_ALGORITHM_PREFIX))?;
@@ -237,7 +240,8 @@ impl Acceptor {
         if let Some(name) = self.congestion_control.as_ref().filter(|_| !is_local(remote, local))
             && let Err(error) = socket.set_tcp_congestion(name)
         {
-            // The connection works without it, and a sandbox may allow no other algorithm.
+            // Only log the failure. The connection still works with the unpaced algorithm, and a sandbox may not allow
+            // any other.
             self.warn_rate_limited(&format!(
                 "failed to set the system's congestion control on the connection from {remote}; continuing: {error}"
             ));
@@ -263,7 +267,7 @@ fn next_connection_id() -> u64 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Runs its share of a listener's connections on one current-thread runtime.
+/// Runs the connections that the acceptor assigns to one event loop, on a current-thread runtime.
 pub struct ConnectionLoop {
     incoming: mpsc::Receiver<AcceptedConnection>,
     options: Arc<ListenerOptions>,
@@ -326,7 +330,8 @@ impl ConnectionLoop {
             let Some(tls) = wiring.options.tls.clone() else {
                 return connection::run(Transport::Plain(stream), accepted.peer, wiring).await;
             };
-            // Boxed so that the TLS futures do not enlarge every plaintext connection's future (S13).
+            // Box the handshake future so that TLS does not increase the size of every plaintext connection's future
+            // (S13 in docs/internals/attacks.md).
             if let Some(transport) = Box::pin(tls_handshake(&tls, stream, &accepted.peer, &wiring)).await {
                 let peer = Peer { certificate: transport.peer_certificate(), ..accepted.peer };
                 Box::pin(connection::run(transport, peer, wiring)).await;
@@ -349,7 +354,8 @@ async fn tls_handshake<S>(
     };
     match shaken {
         Ok(transport) => Some(transport),
-        // A controller without the brokers' certificates monitors them with connections that send nothing.
+        // Log only at debug level, because timeouts are expected: a controller that does not have the brokers'
+        // certificates monitors each broker through a connection on which it sends nothing.
         Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
             tracing::debug!(listener = %peer.listener, remote = %peer.remote, "closed a connection: TLS handshake timed out");
             None
@@ -371,7 +377,8 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
     }
 }
 
-/// Keeps a connection in the connection counts until its task ends for any reason.
+/// Counts a connection as open until this guard is dropped, which happens when the connection's task ends for any
+/// reason.
 struct ConnectionGuard {
     options: Arc<ListenerOptions>,
     _permit: ConnectionPermit,

@@ -1,4 +1,4 @@
-//! Rate limit for log lines about bad connections, so that a flood of them cannot fill a disk.
+//! Rate-limits log messages about misbehaving connections, so that a flood of such connections cannot fill the disk.
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
@@ -40,7 +40,8 @@ impl LogRateLimiter {
     }
 }
 
-/// Escapes and truncates text that may contain a peer's bytes, so that it is safe to log (S15).
+/// Escapes and truncates text that may contain bytes sent by a peer, so that it is safe to log (S15 in
+/// docs/internals/attacks.md).
 pub(crate) fn sanitize(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARS).flat_map(char::escape_debug).collect()
 }
@@ -49,8 +50,9 @@ pub(crate) fn sanitize(text: &str) -> String {
 mod tests {
     use super::*;
 
+    /// Covers attack S14 of `docs/internals/attacks.md`.
     #[test]
-    fn s14_log_flood_is_rate_limited_and_counted() {
+    fn rate_limiter_reports_number_of_suppressed_log_lines() {
         let limit = LogRateLimiter::new();
         let start = Instant::now();
         let written = (0..1000).filter(|_| limit.admit(start).is_some()).count();
@@ -58,8 +60,9 @@ mod tests {
         assert_eq!(limit.admit(start + WINDOW), Some(990));
     }
 
+    /// Covers attack S15 of `docs/internals/attacks.md`.
     #[test]
-    fn s15_peer_text_is_escaped_and_truncated() {
+    fn peer_text_is_escaped_and_truncated_for_logging() {
         assert_eq!(sanitize("a\nb\u{1b}[31m\0"), "a\\nb\\u{1b}[31m\\0");
         assert_eq!(sanitize(&"x".repeat(40_000)).len(), MAX_TEXT_CHARS);
     }

@@ -32,7 +32,8 @@ pub struct ListenerOptions {
     pub max_response_bytes: usize,
     /// The memory for the ready responses of all connections, shared by the listeners of a node.
     pub response_memory: Arc<ResponseMemory>,
-    /// `socket.receive.buffer.bytes`; `None` (-1) lets the kernel tune it, which is twice as fast.
+    /// `socket.receive.buffer.bytes`. `None` (-1 in the config) lets the kernel size the buffer automatically, which is
+    /// twice as fast as a fixed size.
     pub receive_buffer_bytes: Option<usize>,
     /// `socket.send.buffer.bytes`; `None` (-1) lets the kernel tune it.
     pub send_buffer_bytes: Option<usize>,

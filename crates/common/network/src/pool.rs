@@ -1,5 +1,6 @@
-//! The read buffer pool of one event loop. A connection with no partial frame holds no buffer, so idle connections cost
-//! none, and a busy loop reuses the same cache-warm memory for all connections.
+//! The read buffer pool of one event loop. A connection holds a buffer only while it has a partial frame, so idle
+//! connections use no buffer memory. A busy loop reuses the same buffers for all connections, which keeps them in the
+//! CPU cache.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,7 +14,8 @@ const MAX_POOL_BYTES: usize = 4 * 1024 * 1024;
 
 /// A source of read buffers.
 pub(crate) trait Pool {
-    /// Whether frames are handed out in the buffer that received them.
+    /// Whether a received frame is returned to the caller by handing over the buffer that received it, which avoids a
+    /// copy.
     const HANDS_OFF_BUFFERS: bool = false;
 
     /// Returns an empty buffer with a capacity of [`BUFFER_BYTES`], or a larger idle one if `min_capacity` exceeds that.
@@ -22,7 +24,8 @@ pub(crate) trait Pool {
     fn release(&self, buffer: Vec<u8>);
 }
 
-/// A pool that keeps nothing, for clients. They have few connections and hand out whole buffers as responses.
+/// A pool that never retains buffers, used for client connections. Pooling would not help clients, which have few
+/// connections and return each whole buffer to the caller as a response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NoPool;
 

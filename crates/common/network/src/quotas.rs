@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use types::Monotonic;
 
-/// Number of addresses with tracked creation rates at which idle addresses are evicted.
+/// Once connection creation rates are tracked for this many addresses, the entries of idle addresses are evicted.
 const MAX_TRACKED_IPS: usize = 50_000;
 
 /// The connection limits of a node.
@@ -29,7 +29,7 @@ pub struct QuotaLimits {
     pub creation_rate_max: f64,
     /// Per-address quotas on the connection creation rate. A connection that exceeds one is closed immediately.
     pub creation_rates: Table,
-    /// The measurement window for both rates.
+    /// The measurement window for both the node-wide and the per-address connection creation rates.
     pub window: Window,
 }
 

@@ -1,14 +1,15 @@
-//! Memory for partially received requests, shared by all connections of a node (`queued.max.request.bytes`, S03).
+//! Memory for partially received requests, shared by all connections of a node (`queued.max.request.bytes`, S03 in
+//! docs/internals/attacks.md).
 //!
-//! Every connection has a free allowance of [`BUFFER_BYTES`](crate::pool::BUFFER_BYTES), so small requests never wait
-//! for others. Buffer capacity beyond that is charged here. When the budget is exhausted, a connection that needs more
-//! stops reading and waits. Released memory goes to the waiting connections: first those with frames of up to
+//! Every connection may use [`BUFFER_BYTES`](crate::pool::BUFFER_BYTES) without a reservation, so small requests never
+//! wait for memory. Buffer capacity beyond that counts against this budget. When the budget is exhausted, a connection
+//! that needs more stops reading and waits. Released memory goes first to waiting connections whose frames are at most
 //! [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
 //!
-//! This cannot deadlock. While any connection waits, those that hold memory must keep receiving at a minimum rate or be
-//! closed (see `ReceiveBuffer::memory_hold_deadline`). If all holders are themselves waiting, the first may exceed the limit
-//! until its frame is complete, one connection at a time. Total usage is therefore at most the limit, plus one frame,
-//! plus each connection's allowance.
+//! Waiting cannot deadlock. While any connection waits, the connections that hold memory must keep receiving at a
+//! minimum rate or be closed (see `ReceiveBuffer::memory_hold_deadline`). If all connections that hold memory are
+//! themselves waiting, the first one in the queue may exceed the limit until its frame is complete. Only one connection
+//! may do so at a time. Total usage is therefore at most the limit, plus one frame, plus `BUFFER_BYTES` per connection.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -19,7 +20,8 @@ use std::task::{Context, Waker};
 /// The largest request that producers send by default (`max.request.size` is 1 MiB), plus room for overhead.
 const SMALL_FRAME_BYTES: usize = (1 << 20) + (64 << 10);
 
-/// A position in the wait queue: whether the frame is large, and its arrival number.
+/// The sort key of the queue of connections waiting for memory: whether the frame is large, and then the arrival
+/// sequence number. Small frames therefore come first.
 type WaitQueuePosition = (bool, u64);
 
 /// The request memory budget of one node.
@@ -108,8 +110,8 @@ impl RequestReservation {
         self.memory.as_ref().is_some_and(|memory| memory.waiter_count() > 0)
     }
 
-    /// Requests a total of `bytes` for a frame of `frame` bytes. With `wait`, joins the wait queue if the memory is not
-    /// available.
+    /// Tries to grow this reservation to `bytes` in total, for a frame whose size is `frame` bytes. If the memory is
+    /// not available and `wait` is given, the connection joins the wait queue.
     pub(crate) fn grow(&mut self, bytes: usize, frame: usize, wait: Option<&Context<'_>>) -> ReserveOutcome {
         let Some(memory) = self.memory.clone() else { return ReserveOutcome::Granted };
         if bytes <= self.bytes {
@@ -134,7 +136,8 @@ impl RequestReservation {
             memory.waiter_count.store(state.waiters.len(), Ordering::Relaxed);
             return ReserveOutcome::Unavailable;
         }
-        // All connections that hold memory are waiting, so none would ever release any.
+        // Every connection that holds memory is waiting for more, so none would ever release any. Break the deadlock by
+        // letting the first waiter exceed the limit.
         if state.waiters.keys().next() == Some(&position) {
             self.may_exceed_limit = true;
             self.acquire(&memory, state, more);
@@ -156,7 +159,8 @@ impl RequestReservation {
         memory.wake_first_waiter(state);
     }
 
-    /// Ends the permission to exceed the limit, which applied only to the completed frame.
+    /// Revokes this connection's permission to exceed the memory limit, which was granted only for the frame that has
+    /// just completed.
     pub(crate) fn on_frame_complete(&mut self) {
         self.may_exceed_limit = false;
     }
@@ -177,7 +181,8 @@ impl Drop for RequestReservation {
         if let (Some(memory), Some(position)) = (&self.memory, self.queue_position) {
             let state = &mut *memory.state.lock();
             state.waiters.remove(&position);
-            // Count it as active again, since `shrink` below releases its memory.
+            // The connection is no longer waiting, so count it as active again. The `shrink` call below then releases
+            // its memory and decrements the count.
             state.active += usize::from(self.bytes > 0);
             self.queue_position = None;
             memory.wake_first_waiter(state);

@@ -1,12 +1,13 @@
-//! Memory for responses that are ready but unsent, shared by all connections of a node (S12).
+//! Memory for responses that are ready but unsent, shared by all connections of a node (S12 in
+//! docs/internals/attacks.md).
 //!
-//! Each connection has its own limit ([`ListenerOptions::max_response_bytes`](crate::ListenerOptions)); this is the
-//! total limit. While it is exhausted, a connection accepts no more requests until its responses are sent, and a
-//! connection whose peer reads nothing for a while is closed. Total usage is therefore at most the limit plus one
-//! response per connection.
+//! This budget limits the total across connections. Each connection also has its own limit
+//! ([`ListenerOptions::max_response_bytes`](crate::ListenerOptions)). While the shared budget is exhausted, a
+//! connection accepts no more requests until its responses are sent, and a connection whose peer reads nothing for a
+//! while is closed. Total usage is therefore at most the limit plus one response per connection.
 //!
-//! Only responses that are still unsent when a connection's task yields are counted, so a client that keeps reading
-//! never touches the shared counter.
+//! Only responses that are still unsent when a connection's task yields are counted, so a connection whose client keeps
+//! reading never updates the shared counter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -12,13 +12,14 @@ use std::{fmt, io};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Maximum quota throttle time for a connection. Its client will have timed out long before.
+/// The maximum time that a connection is throttled for exceeding a quota. Throttling for longer would be pointless,
+/// because the client will have timed out long before.
 const MAX_THROTTLE_TIME: Duration = Duration::from_secs(3_600);
 
-/// A reply that is not ready yet. `None` closes the connection.
+/// A future that resolves to a response that is not ready yet. If it resolves to `None`, the connection is closed.
 pub type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
-/// A future that resolves to the reply for a frame that blocks later frames.
+/// A future that resolves to the reply to a request. The connection handles no later requests until it resolves.
 pub type BlockingReply = Pin<Box<dyn Future<Output = Reply>>>;
 
 /// A future that completes when a file range is in memory. It is kept until the range has been sent.
@@ -54,9 +55,9 @@ pub trait Service: 'static {
         None
     }
 
-    /// Runs a large send of [`SendFile::bytes_in_memory`] bytes on a thread with lower priority than the loops. The send never
-    /// blocks and returns the number of bytes sent. If this returns `None`, the send is not run and the loop sends in
-    /// slices.
+    /// Runs a large send of data from [`SendFile::bytes_in_memory`] on a thread with lower priority than the event
+    /// loops. The `send` closure never blocks and returns the number of bytes sent. If this method returns `None`, the
+    /// closure is not run, and the event loop sends the data itself in slices.
     fn offload_send(&self, send: OffloadedSend) -> Option<JoinHandle<usize>> {
         drop(send);
         None
@@ -99,7 +100,8 @@ impl ConnectionThrottle {
         self.0.set(self.0.get().max(until));
     }
 
-    /// Takes the end of the throttle, if one was set since the last call.
+    /// Returns and clears the time at which the throttle ends. Returns `None` if no throttle was set since the last
+    /// call.
     pub(crate) fn take(&self) -> Option<Instant> {
         self.0.take()
     }
@@ -130,8 +132,9 @@ pub struct ConnContext<S> {
 pub enum Reply {
     /// The response is ready.
     Ready(OutgoingResponse),
-    /// The response will be ready later. The future is polled immediately, and again only after all earlier responses
-    /// have been sent, so it must not block anything but its own connection. It is dropped when the connection closes.
+    /// The response will be ready later. The future is polled once immediately, and not again until all earlier
+    /// responses have been sent. Nothing outside this connection may therefore depend on its progress. The future is
+    /// dropped when the connection closes.
     Deferred(Pending),
     /// The reply is not known yet, and the connection's later frames depend on it: none is handled until it resolves.
     /// It must resolve quickly.
@@ -224,8 +227,8 @@ pub struct FileSplice {
     pub len: usize,
 }
 
-/// A file that can be sent. It may be deleted between two calls. Reading then fails, and so does any connection that
-/// has sent part of it.
+/// A file whose contents can be sent to a socket. The file may be deleted between two method calls. Reads then fail,
+/// and a connection that has already sent part of the file is closed.
 pub trait SendFile: fmt::Debug + Send + Sync {
     /// Calls `send` with the file's descriptor and returns the number of bytes sent. Returning `None` without calling
     /// it makes the connection copy the data with [`SendFile::read_at`].

@@ -40,8 +40,8 @@ impl Shutdown {
         self.is_newly_started() || self.0.borrow().is_some()
     }
 
-    /// Returns whether shutdown has started and [`Shutdown::wait_started`] has not yet reported it on this value. Takes no
-    /// lock.
+    /// Returns whether shutdown has started but [`Shutdown::wait_started`] has not yet returned for this clone of the
+    /// signal. This check takes no lock.
     pub(crate) fn is_newly_started(&self) -> bool {
         self.0.has_changed().unwrap_or(true)
     }

@@ -1,8 +1,9 @@
 //! Reusable timers of one event loop, for requests that wait for an event or a timeout.
 //!
-//! Nearly every wait ends long before its timeout. A new timer for each would be the earliest on its loop, which makes
-//! Tokio wake its driver: one write and one epoll_wait per request. Instead, a timer keeps running after its wait ends,
-//! and the next wait reuses it unchanged. If it fires too early, it is reset to that wait's deadline.
+//! Nearly every wait ends long before its timeout. If each wait created a timer, that timer would be the earliest on
+//! its loop, so Tokio would have to wake its driver, at a cost of one write and one epoll_wait per request. Instead, a
+//! timer keeps running after its wait ends, and the next wait reuses it without resetting it. If the timer then fires
+//! before the new wait's deadline, it is reset to that deadline.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -10,7 +11,8 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tokio::time::{Duration, Instant, Sleep};
 
-/// Maximum number of idle timers kept running. More concurrent waits than this occur only when each one is long.
+/// The maximum number of unused timers kept running for reuse. More timers are needed at once only when waits are long,
+/// and reuse matters little for long waits.
 const MAX_IDLE_TIMERS: usize = 64;
 
 /// The timers of one loop. All waits must be polled on the same runtime.

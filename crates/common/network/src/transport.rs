@@ -1,7 +1,7 @@
 //! A connection's socket, with or without TLS.
 //!
-//! A plaintext connection must cost no more than a bare socket, so the variants are matched here and its calls go
-//! directly to the socket.
+//! Plaintext connections must have no overhead compared with a bare socket. The transport is therefore an enum, and
+//! each method matches on it and calls the socket directly in the plaintext case.
 
 pub(crate) mod tls;
 
@@ -56,7 +56,7 @@ impl Transport {
     pub(crate) fn send_close_notify(&mut self, cx: &mut Context<'_>) {
         match self {
             Transport::Plain(_) => {}
-            // A peer that does not receive it still sees the socket close.
+            // Ignore failures: a peer that does not receive close_notify still sees the socket close.
             Transport::Tls(stream) => drop(Pin::new(&mut **stream).poll_shutdown(cx)),
             Transport::Kernel(tls) => tls.send_close_notify(),
         }

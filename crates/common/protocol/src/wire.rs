@@ -1,8 +1,12 @@
-//! Reading, sizing and writing Kafka's primitive types over borrowed bytes.
+//! Reads, measures and writes Kafka's primitive types, including the compact forms of KIP-482. This module has no
+//! knowledge of specific messages.
 //!
-//! Invariants: no read goes past the frame; every length is validated before use; all allocations during decoding are
-//! charged to a budget that is a small multiple of the bytes received; recursion is no deeper than the schemas. This
-//! module knows the types, including the compact forms of KIP-482, but no messages.
+//! Invariants:
+//!
+//! - No read goes past the end of the frame.
+//! - Every length is validated before use.
+//! - The total memory allocated during decoding is limited to a small multiple of the bytes received.
+//! - Recursion is no deeper than the nesting of the schemas.
 
 mod read;
 mod records;
@@ -33,7 +37,8 @@ pub trait Encode {
     /// Fails if a field has a value that `version` cannot represent. See [`EncodeError`].
     fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError>;
 
-    /// Returns the number of bytes that [`Encode::encode`] will write, including spliced record bytes.
+    /// Returns the number of bytes that [`Encode::encode`] will write, including record bytes that are sent directly
+    /// from a file.
     ///
     /// # Errors
     ///
@@ -74,8 +79,8 @@ pub trait Request: Message {
     /// The response, decoded from a frame of lifetime `'r`.
     type Response<'r>: Decode<'r>;
 
-    /// Builds the response in `version` that rejects the entire request. The error is set at the top level if the
-    /// version has such a field, and otherwise on every item that the request names.
+    /// Builds a response in `version` that rejects the entire request. The error is set in the top-level error field if
+    /// that version has one, and otherwise on every item (such as a topic or partition) in the request.
     fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static>;
 
     /// Converts a response into one that does not borrow from its frame.
@@ -90,7 +95,7 @@ pub trait FromApiError {
 
 /// A response message.
 pub trait Response: Encode {
-    /// Returns whether `is` matches the top-level error code or any nested one.
+    /// Returns whether the predicate `is` returns `true` for the top-level error code or for any nested error code.
     fn has_error_matching(&self, is: impl Fn(i16) -> bool + Copy) -> bool;
 
     /// Returns whether the response has a top-level or nested error.

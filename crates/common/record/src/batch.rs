@@ -103,9 +103,9 @@ impl<'a> BatchView<'a> {
         Ok(RecordIter::new(&self.header, &scratch.records))
     }
 
-    /// Calls `visit` for each record in order, until it breaks. For a compressed batch, only one record of at most
-    /// `record_bytes_max` bytes (`max.decompressed.message.bytes`) is held at a time, regardless of the batch's
-    /// decompressed size (S23).
+    /// Calls `visit` for each record in order, until `visit` returns `Break`. For a compressed batch, only one record
+    /// is held in memory at a time, regardless of the batch's decompressed size (S23 in docs/internals/attacks.md).
+    /// That record may be at most `record_bytes_max` bytes (`max.decompressed.message.bytes`).
     ///
     /// # Errors
     ///
@@ -124,8 +124,9 @@ impl<'a> BatchView<'a> {
         done
     }
 
-    /// Calls `visit` with each record's timestamp and offset in order, until it breaks. Records of a compressed batch
-    /// are not buffered, whatever their size, but one over `record_bytes_max` bytes is still an error.
+    /// Calls `visit` with each record's timestamp and offset in order, until `visit` returns `Break`. Records of a
+    /// compressed batch are never buffered in full, but a record larger than `record_bytes_max` bytes is still an
+    /// error.
     ///
     /// # Errors
     ///

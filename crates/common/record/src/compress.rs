@@ -15,8 +15,9 @@ pub use stream::Scratch;
 
 use std::ops::RangeInclusive;
 
-/// Maximum total decompressed size of a batch's records, in bytes: the most a Java consumer can address. This bounds
-/// only CPU time, because the scan does not retain the records.
+/// The maximum total decompressed size of a batch's records, in bytes. It equals the largest buffer that a Java
+/// consumer can address. The limit bounds CPU time rather than memory, because validation does not keep the
+/// decompressed records.
 pub const MAX_DECOMPRESSED_BATCH_BYTES: usize = i32::MAX as usize;
 
 /// Compression codec, stored in the low three bits of a batch's attributes.
@@ -71,8 +72,8 @@ impl Codec {
         Codec::ALL.iter().copied().find(|codec| codec.name() == name)
     }
 
-    /// Returns the valid range of `compression.<codec>.level` (KIP-780), excluding gzip's default of -1, or `None` if
-    /// the codec has no levels.
+    /// Returns the valid range of `compression.<codec>.level` (KIP-780), or `None` if the codec has no levels. For
+    /// gzip, the range does not include the special value -1, which selects the default level.
     #[must_use]
     pub const fn levels(self) -> Option<RangeInclusive<i32>> {
         match self {
@@ -124,7 +125,8 @@ pub enum CompressError {
     /// The compressed data is corrupt.
     #[error("failed to decompress the {0} data")]
     Corrupt(&'static str),
-    /// The decompressed size would exceed the limit (S16).
+    /// The decompressed size would exceed the limit that protects against decompression bombs (S16 in
+    /// docs/internals/attacks.md).
     #[error("the records decompress to more than {0} bytes")]
     TooLarge(usize),
 }

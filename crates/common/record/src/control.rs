@@ -1,8 +1,8 @@
-//! Control records, the contents of control batches. The key holds a version and a type; the value is a flat versioned
-//! message.
+//! Control records, which are the contents of control batches. A control record's key holds a version and a type, and
+//! its value is a versioned message.
 //!
-//! They are defined here rather than in the protocol crate because log formats outlive wire protocol versions, and
-//! because Raft reads them without depending on the wire protocol.
+//! They are defined here rather than in the protocol crate for two reasons: log formats must be supported for longer
+//! than wire protocol versions, and the Raft code reads them without depending on the wire protocol.
 
 use crate::batch::records::RecordView;
 use crate::builder::{BatchBuilder, BatchOptions, NewRecord};
@@ -197,8 +197,8 @@ pub struct LeaderVoter {
 /// The value of a leader change record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderChange {
-    /// Record version: 0, or 1 to include directory IDs. Kafka 4.4 reads and writes only version 0, even with
-    /// `kraft.version` 1, so logs that Kafka must be able to read use 0.
+    /// The record version: 0, or 1 if it includes directory IDs. Use 0 for any log that Kafka must be able to read,
+    /// because Kafka 4.4 reads and writes only version 0, even with `kraft.version` 1.
     pub version: i16,
     /// The new leader.
     pub leader: NodeId,
@@ -417,7 +417,7 @@ impl Voters {
     }
 }
 
-/// Flexible-version encoder for the few types that control records use.
+/// Encodes the few field types that control records use, in Kafka's flexible-version format (KIP-482).
 #[derive(Default)]
 struct FlexibleEncoder(Vec<u8>);
 

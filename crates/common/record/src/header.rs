@@ -110,7 +110,8 @@ impl BatchHeader {
         let short = BatchError::Truncated { needed: BATCH_OVERHEAD, available: bytes.len() };
         let Some(length) = bytes.get(8..12) else { return Err(short) };
         let length = i32::from_be_bytes(length.try_into().expect("the slice should be 4 bytes"));
-        // The magic byte is at the same position in every format, so check it first.
+        // Check the magic byte before the other fields. It is at the same position in every message format, while the
+        // rest of the layout differs.
         let Some(&magic) = bytes.get(16) else { return Err(short) };
         if magic != MAGIC {
             return Err(BatchError::UnsupportedMagic(magic));

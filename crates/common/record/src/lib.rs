@@ -1,9 +1,9 @@
 //! Kafka's v2 record batch format (KIP-98): parsing, building, validation, offset assignment, compression and control
 //! records.
 //!
-//! This crate does no I/O and knows nothing about topics, partitions or logs. A produced batch keeps its bytes:
-//! validation borrows the received frame and returns a validated batch that storage accepts, and only the 61 header
-//! bytes are rewritten.
+//! This crate does no I/O and knows nothing about topics, partitions or logs. The records of a produced batch are
+//! normally not copied or modified. Validation borrows them from the received frame and returns a `ValidBatch`, which
+//! storage requires for an append. Only the 61-byte header is rewritten.
 
 mod batch;
 mod builder;

@@ -1,20 +1,21 @@
 //! Validates a produced batch before it is appended, as Kafka does (KIP-98, KIP-467, KIP-937).
 //!
-//! The result borrows the request frame. New bytes are created only for an incorrect max timestamp, for `LogAppendTime`
-//! or for recompression. Compressed records are scanned as a bounded stream, so memory use is constant regardless of
-//! their decompressed size (S16).
+//! The result borrows the request frame. New bytes are created only to correct a wrong max timestamp, to apply
+//! `LogAppendTime`, or to recompress. Compressed records are scanned through a fixed-size buffer, so memory use is
+//! constant regardless of their decompressed size (S16 in docs/internals/attacks.md).
 //!
-//! Validation is stricter than Kafka's where Kafka would store records that a consumer cannot read or would misread:
+//! Validation is stricter than Kafka's in cases where Kafka would store records that a consumer cannot read or would
+//! misread:
 //!
-//! - Offset deltas must be 0 to n-1. Otherwise, Kafka rewrites a compressed batch and stores an uncompressed one
-//!   unchanged.
+//! - Offset deltas must run from 0 to n-1. If they do not, Kafka rewrites a compressed batch, but stores an
+//!   uncompressed batch unchanged.
 //! - The compressed data must end with the last record, and nothing may follow the batch.
-//! - Lengths below -1 are rejected, not treated as null.
-//! - A transactional batch needs a producer ID and epoch.
-//! - A producer may not set the `LogAppendTime` bit or a delete horizon.
+//! - Lengths below -1 are rejected instead of being treated as null.
+//! - A transactional batch must have a producer ID and epoch.
+//! - A producer must not set the `LogAppendTime` bit or a delete horizon.
 //!
-//! Checks that need more than the batch are done elsewhere: sequence and epoch against the log, and zstd against the
-//! request version.
+//! Checks that need information from outside the batch are done elsewhere. The sequence number and producer epoch are
+//! checked against the log, and the use of zstd is checked against the request version.
 
 mod scan;
 
@@ -33,8 +34,9 @@ pub struct ProducePolicy {
     pub batch_bytes_max: usize,
     /// `max.decompressed.message.bytes`: maximum decompressed size of one record in a compressed batch.
     pub max_decompressed_record_bytes: usize,
-    /// Maximum decompressed size of the entire batch: [`MAX_DECOMPRESSED_BATCH_BYTES`] minus what earlier batches in
-    /// the same request used. A request therefore cannot cause more decompression work than a single batch.
+    /// The maximum decompressed size of the entire batch. This is [`MAX_DECOMPRESSED_BATCH_BYTES`] minus the
+    /// decompressed size of earlier batches in the same request, so a request with many batches cannot cause more
+    /// decompression work than one maximum-size batch.
     pub max_decompressed_batch_bytes: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
@@ -82,8 +84,8 @@ impl From<BatchError> for BatchRejection {
                 ErrorCode::InvalidRecord
             }
             BatchError::Compression(CompressError::UnknownCodec) => ErrorCode::UnsupportedCompressionType,
-            // The checksum was valid, so a retry with the same bytes would not help. Avoid the retriable
-            // CORRUPT_MESSAGE.
+            // Return INVALID_RECORD rather than the retriable CORRUPT_MESSAGE. The checksum was valid, so the data was
+            // not damaged in transit and a retry would fail the same way.
             BatchError::Compression(CompressError::Corrupt(_)) => ErrorCode::InvalidRecord,
             BatchError::Compression(CompressError::TooLarge(_)) => ErrorCode::MessageTooLarge,
         };
@@ -97,9 +99,9 @@ impl From<CompressError> for BatchRejection {
     }
 }
 
-/// The 61 header bytes as stored, with the base offset and leader epoch set, plus the timestamp and checksum under
-/// `LogAppendTime`. The log writes them and [`ValidBatch::payload`] in one vectored write, so the received frame is
-/// never modified.
+/// The 61-byte batch header as it is stored in the log, with the base offset and leader epoch filled in. With
+/// `LogAppendTime`, the timestamp and checksum are updated too. The log writes this header and [`ValidBatch::payload`]
+/// in one vectored write, so the received frame is never modified.
 pub type StampedHeader = [u8; BATCH_OVERHEAD];
 
 /// A batch that passed validation. Storage requires this type for an append.
@@ -140,8 +142,9 @@ impl ValidBatch<'_> {
         BatchHeader { base_offset, leader_epoch, ..self.header }.to_bytes()
     }
 
-    /// Returns the time index entry for an append at `base_offset`: the batch's max timestamp and last offset. Like
-    /// Kafka, this does not search for the record that has the timestamp; [`BatchView::offset_of_max_timestamp`] does.
+    /// Returns the time index entry for this batch if it is appended at `base_offset`: the batch's max timestamp and
+    /// its last offset. As in Kafka, the entry does not point to the exact record that has the max timestamp. Use
+    /// [`BatchView::offset_of_max_timestamp`] to find that record.
     #[must_use]
     pub fn time_index_entry(&self, base_offset: Offset) -> (Timestamp, Offset) {
         (self.header.max_timestamp, BatchHeader { base_offset, ..self.header }.last_offset())
@@ -258,8 +261,8 @@ fn scan_records(
 ) -> Result<RecordScanSummary, BatchRejection> {
     let mut checks = RecordValidator::new(policy);
     let base = batch.header.base_timestamp.0;
-    // As in Kafka, timestamps below -1 (no timestamp) are ignored. This is a local rather than a field so that it stays
-    // in a register.
+    // Start the maximum at -1 (no timestamp), so that lower timestamps are ignored, as in Kafka. It is a local variable
+    // rather than a struct field so that it stays in a register.
     let mut largest = Timestamp::NONE.0;
     let (needs_key, timestamps) = (policy.compacted, checks.timestamp_min..=checks.timestamp_max);
     let mut check = |record: ScannedRecord| {
@@ -324,8 +327,9 @@ impl<'p> RecordValidator<'p> {
         }
     }
 
-    /// Records one error per record; a missing key takes precedence, as in Kafka. The messages match Kafka's because
-    /// applications match on them.
+    /// Adds the error for an invalid record. Each record gets at most one error, and as in Kafka, a missing key takes
+    /// precedence over an invalid timestamp. The messages are identical to Kafka's because applications match on their
+    /// text.
     #[cold]
     fn add_record_error(&mut self, index: i32, has_key: bool, timestamp: i64) {
         let (code, reason) = if self.policy.compacted && !has_key {
@@ -337,7 +341,8 @@ impl<'p> RecordValidator<'p> {
             );
             (ErrorCode::InvalidTimestamp, reason)
         };
-        // A single bad timestamp makes INVALID_TIMESTAMP the code of the batch.
+        // If any record has an invalid timestamp, the error code of the whole batch is INVALID_TIMESTAMP, so never
+        // overwrite that code.
         if self.code != Some(ErrorCode::InvalidTimestamp) {
             self.code = Some(code);
         }
@@ -394,7 +399,8 @@ fn recompress(
     scratch: &mut Scratch,
 ) -> Result<Vec<u8>, BatchRejection> {
     let mut out = Vec::new();
-    // Two codecs are active at once and block codecs share a buffer, so the target codec needs its own contexts.
+    // Use separate contexts for compressing. Decompression and compression run at the same time here, and the
+    // block-based codecs would otherwise share one buffer.
     let mut target = std::mem::take(&mut scratch.target);
     let mut writer = target.writer(to, Some(records_bytes), &mut out);
     let mut source = scratch.contexts.reader(from, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;

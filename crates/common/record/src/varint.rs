@@ -90,8 +90,9 @@ mod tests {
         }
     }
 
+    /// Covers attack S05 of `docs/internals/attacks.md`.
     #[test]
-    fn s05_overlong_varint_is_rejected() {
+    fn overlong_varint_is_rejected() {
         assert_eq!(get_i64(&[0x80; 11]), None);
         assert_eq!(get_i64(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02]), None);
         assert_eq!(get_i64(&[]), None);

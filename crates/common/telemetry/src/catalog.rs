@@ -109,7 +109,8 @@ catalog! {
     "thalweg_share_coordinator_commit_seconds" Histogram None, "Time from appending a batch of share group state records until its responses can be sent.";
 }
 
-/// Renders two Markdown tables for the guide: Thalweg's own metrics, and those named after other exporters.
+/// Renders two Markdown tables for the user guide: one of Thalweg's own metrics, and one of the metrics that reuse the
+/// names of other Kafka exporters.
 #[must_use]
 pub fn render_markdown() -> [String; 2] {
     let own_metrics =
@@ -132,7 +133,7 @@ mod tests {
     use super::{CATALOG, MetricKind};
 
     #[test]
-    fn names_end_in_their_unit() {
+    fn metric_names_end_in_their_unit() {
         for row in CATALOG {
             assert!(row.name.starts_with("thalweg_"), "{}", row.name);
             assert_eq!(row.name.ends_with("_total"), row.kind == MetricKind::Counter, "{}", row.name);

@@ -1,15 +1,17 @@
-//! Metrics under the names that existing Kafka dashboards and alerts use: those of `kafka_exporter`, and those that the
-//! JMX exporter produces with Strimzi's rules. Summing over all nodes counts nothing twice: a partition is reported by
-//! its leader, a group by its coordinator and the cluster by the active controller.
+//! Metrics under the names that existing Kafka dashboards and alerts use: the names from `kafka_exporter`, and the
+//! names that the JMX exporter produces with Strimzi's rules.
 //!
-//! The number of series grows with the topics and groups that clients create, so it is capped and omitted series are
-//! counted.
+//! Each series is reported by only one node, so a sum over all nodes counts nothing twice. The leader reports a
+//! partition, the coordinator reports a group, and the active controller reports cluster-wide values.
+//!
+//! Clients can increase the number of series by creating topics and groups. The number is therefore capped, and omitted
+//! series are counted.
 
 use crate::format::{MetricKind, write_metric_header};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
-/// A metric that uses another exporter's name.
+/// A metric that is published under the name that another Kafka exporter, such as `kafka_exporter`, uses for it.
 #[derive(Clone, Copy, Debug)]
 pub struct ExportedMetric {
     /// Metric name.
@@ -25,9 +27,9 @@ pub struct ExportedMetric {
 /// The state of a child process that runs services for a node.
 #[derive(Clone, Debug)]
 pub struct ServiceStatus {
-    /// `services` or `sql`.
+    /// The name of the child process: `services` or `sql`.
     pub name: &'static str,
-    /// The process ID, while there is a process.
+    /// The process ID, or `None` if the process is not running.
     pub pid: Option<u32>,
     /// Whether the process is running and ready.
     pub is_up: bool,
@@ -51,7 +53,7 @@ impl Display for ServiceStatus {
 const PARTITION: &[&str] = &["partition", "topic"];
 const GROUP_PARTITION: &[&str] = &["consumergroup", "partition", "topic"];
 const GROUP_TOPIC: &[&str] = &["consumergroup", "topic"];
-/// Label names used by kminion.
+/// The group and topic label names used by KMinion, a Prometheus exporter for Kafka.
 const GROUP_ID_TOPIC: &[&str] = &["group_id", "topic_name"];
 /// Label names used by Thalweg's own metrics.
 const GROUP_LABELS: &[&str] = &["group", "topic"];
@@ -125,14 +127,15 @@ pub struct PrometheusWriter {
 }
 
 impl PrometheusWriter {
-    /// Creates an empty exposition that holds at most `series_max` series.
+    /// Creates an empty writer that outputs at most `series_max` series.
     #[must_use]
     pub fn new(series_max: usize) -> Self {
         Self { text: String::new(), last_metric: "", remaining_series: series_max, omitted_series: 0 }
     }
 
-    /// Writes one series per item, given as label values (all or none) and a sample value. All series of a metric must
-    /// be written consecutively.
+    /// Writes one series of the metric `name` for each item in `series`. An item consists of label values and a sample
+    /// value, and must supply either a value for every label of the metric or no label values. All series of a metric
+    /// must be written consecutively.
     ///
     /// # Panics
     ///
@@ -199,8 +202,8 @@ impl PrometheusWriter {
     }
 }
 
-/// The Prometheus name of a client-pushed metric. Two client metrics may map to the same name, but never to the name of
-/// a node metric.
+/// The Prometheus name of a metric pushed by a client. Two client metrics may map to the same name, but a client metric
+/// never gets the name of one of the node's own metrics.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientMetricName(String);
 

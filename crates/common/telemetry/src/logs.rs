@@ -152,14 +152,15 @@ impl LogLevels {
 
     fn filter(&self) -> Targets {
         let always = (STATE_DUMP_TARGET.to_owned(), LevelFilter::INFO);
-        // Targets match by string prefix, so `thalweg` would otherwise set the level of `thalweg_client` too.
+        // Give every known logger an explicit level. `tracing` matches targets by string prefix, so a level set for
+        // `thalweg` would otherwise apply to `thalweg_client` too.
         let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.overrides.keys().cloned());
         let levels = known.map(|logger| (logger.clone(), self.effective_level(&logger)));
         Targets::new().with_default(self.root).with_targets(levels.chain([always]))
     }
 }
 
-/// Formats the levels so that they parse again.
+/// Formats the levels in the text form that `LogLevels` can be parsed from.
 impl std::fmt::Display for LogLevels {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.root)?;
@@ -202,7 +203,7 @@ pub fn init_logs(format: LogFormat, levels: &LogLevels) {
         LogFormat::Json => lines.json().boxed(),
     };
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
-        // Only one call can install the subscriber, so `LOG` is still unset.
+        // Setting `LOG` cannot fail, because only the one call that installed the subscriber reaches this line.
         drop(LOG.set(handle));
     }
     change_log_levels(|in_force| in_force.clone_from(levels));
@@ -235,14 +236,15 @@ mod tests {
     use super::{LOGGERS, LogLevels, sanitize};
     use std::path::{Path, PathBuf};
 
+    /// Covers attack S15 of `docs/internals/attacks.md`.
     #[test]
-    fn s15_untrusted_text_is_escaped_and_truncated() {
+    fn untrusted_text_is_escaped_and_truncated() {
         assert_eq!(sanitize("a\nb\u{1b}[31m\u{202e}"), "a\\nb\\u{1b}[31m\\u{202e}");
         assert_eq!(sanitize(&"x".repeat(40_000)).len(), 64);
     }
 
     #[test]
-    fn levels_parse_and_nearest_ancestor_applies() {
+    fn logger_inherits_level_of_nearest_configured_ancestor() {
         let levels: LogLevels = "warn, thalweg_server=debug,thalweg_server::api=off".parse().expect("levels");
         let all = levels.effective_levels();
         let level = |logger: &str| all.get(logger).copied();
@@ -268,9 +270,9 @@ mod tests {
         assert!(!filter.would_enable("thalweg_server", &tracing::Level::ERROR));
     }
 
-    /// The log level of a crate that is missing from `LOGGERS` could not be changed.
+    /// Every crate that logs must be listed in `LOGGERS`, because otherwise its log level cannot be changed.
     #[test]
-    fn every_crate_that_logs_is_a_logger() {
+    fn every_crate_that_logs_is_listed_in_loggers() {
         let children = |dir: &Path| -> Vec<PathBuf> {
             std::fs::read_dir(dir)
                 .expect("the directory should be readable")

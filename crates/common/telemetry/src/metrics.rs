@@ -70,7 +70,7 @@ impl Gauge {
     }
 }
 
-/// A gauge with one value per label, set when metrics are scraped.
+/// A gauge with one value per label value. The values are set when metrics are scraped.
 #[derive(Debug, Default)]
 pub struct LabeledGauge(Mutex<BTreeMap<&'static str, i64>>);
 
@@ -141,11 +141,11 @@ fn write_sample(out: &mut String, name: &str, label: &str, value: impl std::fmt:
 /// Log compaction metrics.
 #[derive(Debug, Default)]
 pub struct CleanerMetrics {
-    /// Logs compacted.
+    /// Number of log compactions performed.
     pub compactions: Counter,
-    /// Bytes read.
+    /// Bytes read by log compaction.
     pub read_bytes: Counter,
-    /// Bytes written.
+    /// Bytes written by log compaction.
     pub written_bytes: Counter,
     /// Partitions that cannot be compacted because their log is corrupt.
     pub uncleanable_partitions: Gauge,
@@ -169,7 +169,8 @@ pub struct TopicTraffic {
 /// The metrics of one node.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Topic and group series omitted because of the series limit.
+    /// Number of per-topic and per-group series left out of the metrics output because the maximum number of series was
+    /// reached.
     pub omitted_series: Gauge,
     requests: Vec<Counter>,
     request_errors: Vec<Counter>,
@@ -192,7 +193,8 @@ pub struct Metrics {
     pub memory_waiters: Gauge,
     /// Number of times a connection had to wait for request memory.
     pub request_memory_waits: Counter,
-    /// Slow connections closed because others were waiting for the memory they held.
+    /// Number of connections closed for sending a request too slowly while other connections were waiting for request
+    /// memory.
     pub slow_requests_closed: Counter,
     /// Bytes of batches appended for producers.
     pub produced_bytes: Counter,
@@ -275,8 +277,10 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Records a request with the given API key, or `None` for an unknown API. All unknown APIs share one series, so
-    /// clients cannot create new series or duplicate ones, which Prometheus rejects.
+    /// Records a request with the given API key. `api` is `None` for an unknown API.
+    ///
+    /// All unknown APIs share one series. This prevents clients from creating new series, or duplicate series, which
+    /// Prometheus rejects.
     pub fn request(&self, api: Option<i16>, elapsed: Duration, failed: bool) {
         let at = api.and_then(|key| usize::try_from(key).ok()).filter(|at| *at < UNKNOWN).unwrap_or(UNKNOWN);
         self.requests[at].add(1);
@@ -371,8 +375,8 @@ mod tests {
     use crate::CATALOG;
     use std::time::Duration;
 
-    /// Regression test: each unknown API key produced its own line with the same label, and keys beyond the table were
-    /// not counted.
+    /// Regression test: each unknown API key used to produce its own series with an identical label, and API keys too
+    /// large for the per-API table were not counted.
     #[test]
     fn unknown_api_requests_share_one_series() {
         let metrics = Metrics::default();

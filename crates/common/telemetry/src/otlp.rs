@@ -1,8 +1,8 @@
 //! Zero-copy parser for the metrics that clients push (KIP-714), encoded as OpenTelemetry `MetricsData` protobuf.
 //!
-//! The message is not decoded into owned structures: a library could turn two input bytes into a hundred-byte struct,
-//! and any client may send a megabyte of them. Only gauges and sums are read, because Kafka clients send nothing else.
-//! Other metric types and unknown fields are skipped.
+//! The message is not decoded into owned structures, to keep memory use bounded: a protobuf library could expand two
+//! input bytes into a hundred-byte struct, and any client may send a megabyte of such input. Only gauges and sums are
+//! read, because Kafka clients send nothing else. Other metric types and unknown fields are skipped.
 
 /// A data point measured by a client.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,7 +32,8 @@ pub struct MalformedMetrics;
 ///
 /// Returns [`MalformedMetrics`] if the input is not a valid message.
 pub fn read_points(bytes: &[u8], mut see: impl FnMut(&DataPoint<'_>)) -> Result<(), MalformedMetrics> {
-    // MetricsData.resource_metrics, ResourceMetrics.scope_metrics, ScopeMetrics.metrics
+    // Descend through the nested protobuf fields `MetricsData.resource_metrics` (field 1),
+    // `ResourceMetrics.scope_metrics` (field 2) and `ScopeMetrics.metrics` (field 2).
     for_each_message(bytes, 1, &mut |resource| {
         for_each_message(resource, 2, &mut |scope| {
             for_each_message(scope, 2, &mut |metric| read_metric(metric, &mut see))
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn gauges_and_sums_are_read() {
+    fn gauge_and_sum_data_points_are_parsed() {
         let mut seen = Vec::new();
         let see = |point: &super::DataPoint<'_>| {
             let labels: Vec<_> = point.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();

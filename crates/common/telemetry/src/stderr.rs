@@ -50,7 +50,8 @@ fn write_queued(stderr: &mut impl Write) -> io::Result<()> {
 fn enqueue(line: &[u8]) {
     static WRITER: Once = Once::new();
     WRITER.call_once(|| {
-        // Without this thread, queued lines are written before the next line of any other thread.
+        // Failing to spawn the writer thread is tolerated. Queued lines are then written the next time a thread logs
+        // directly to standard error.
         let _optional = std::thread::Builder::new().name("log-writer".into()).spawn(|| {
             loop {
                 drop(LINE_QUEUED.wait_while(queue(), |queue| queue.lines.is_empty()));

@@ -3,8 +3,8 @@
 use crate::ErrorCode;
 use std::borrow::Cow;
 
-/// An API error: a Kafka error code and a message that states the cause and the fix. It is a normal result, not a
-/// failure of the node.
+/// An API error: a Kafka error code and a message that states the cause and the fix. An `ApiError` is a normal outcome
+/// of a request and does not mean that the node has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
     /// The error code returned to the client. Never [`ErrorCode::None`].

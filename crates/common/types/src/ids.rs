@@ -123,8 +123,9 @@ pub struct TopicIdPartition {
     pub partition: PartitionId,
 }
 
-/// The log position that a response waits for: all records below an offset, as written by the leader of a given epoch.
-/// After a leader change, those offsets may hold different records.
+/// The log position that must be reached before a response is sent: all records below an offset, as written by the
+/// leader of a given epoch. The epoch is included because the same offsets may hold different records after a leader
+/// change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AwaitedOffset {
     /// The offset after the last record.

@@ -1,7 +1,7 @@
-//! Error types for failures that a person reads and no caller branches on.
+//! Error types that carry only a message, for failures that are shown to a person and that no caller needs to match on.
 
-/// Defines an error type that carries a message. The type says what kind of failure it is, so that one kind cannot be
-/// returned for another by accident. It converts from text, and dereferences to its message.
+/// Defines an error type that wraps a message. Each kind of failure gets its own type, so that the compiler rejects
+/// returning the wrong kind by accident. The generated type converts from a string and dereferences to its message.
 #[macro_export]
 macro_rules! message_error {
     ($(#[$attribute:meta])* $visibility:vis struct $name:ident) => {
@@ -52,6 +52,7 @@ macro_rules! message_error {
 }
 
 message_error! {
-    /// A setting, or a file that a setting names, is invalid. The message names the setting and says what to change.
+    /// An invalid setting, or an invalid file referenced by a setting. The message names the setting and says what to
+    /// change.
     pub struct ConfigError
 }

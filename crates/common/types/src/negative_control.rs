@@ -1,7 +1,8 @@
-//! Switches with which tests disable a safety check, to show that they would notice if it were missing.
+//! Test-only switches that disable a safety check. A test uses such a switch to prove that it fails when the check is
+//! missing.
 
-/// Disables one safety check. Without the feature `negative-controls` it has no state and is never active, so shipped
-/// builds contain neither the switch nor the code that it selects.
+/// A switch that disables one safety check. Without the `negative-controls` Cargo feature, the switch has no state and
+/// is never active, so release builds contain neither the switch nor the code path that skips the check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NegativeControl {
     #[cfg(feature = "negative-controls")]

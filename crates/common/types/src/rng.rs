@@ -1,4 +1,5 @@
-//! Seeded randomness. State machines may use no other kind, so that a seed reproduces a run.
+//! A seeded random number generator. State machines must use no other source of randomness, so that a run can be
+//! reproduced from its seed.
 
 /// xoshiro256** (Blackman and Vigna, 2018), seeded through SplitMix64. Not for secrets.
 #[derive(Clone, Debug)]

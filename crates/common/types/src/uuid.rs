@@ -66,7 +66,8 @@ impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [0_u8; 22];
         for (i, slot) in text.iter_mut().enumerate() {
-            // 22 six-bit groups are 132 bits: the last group holds only 2 bits of the id, shifted to its top.
+            // The 22 base64 characters hold 132 bits, but the ID has only 128. The last character therefore holds the
+            // ID's final 2 bits, shifted into the character's highest bits.
             let group = if i < 21 { self.0 >> (122 - 6 * i) } else { self.0 << 4 };
             *slot = ALPHABET[(group & 0x3f) as usize];
         }

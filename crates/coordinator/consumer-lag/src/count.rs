@@ -22,7 +22,8 @@ pub enum State {
     /// No offset is committed. The starting position is a consumer setting, so lag is counted from the log start
     /// offset.
     NoCommittedOffset,
-    /// A negative offset is committed. kafkajs does this to make consumers start at the beginning or end of the log.
+    /// A negative offset is committed. The KafkaJS client commits negative offsets to make consumers start at the
+    /// beginning or end of the log.
     NegativeCommit,
     /// The committed offset is past the log end, so there is nothing to read until the log reaches it.
     PastLogEnd,
@@ -51,8 +52,8 @@ pub struct Count {
     pub state: State,
     /// Unread records that a `read_committed` consumer would receive. `None` if the partition is unreachable.
     pub records: Option<u64>,
-    /// Whether `records` is an upper bound: there were too many batches to scan, and some offsets are markers or were
-    /// compacted.
+    /// Whether `records` is only an upper bound. This happens if there were too many batches to scan and some unscanned
+    /// offsets may be transaction markers or may have been removed by compaction.
     pub is_upper_bound: bool,
     /// Offsets that were deleted before the group read them.
     pub deleted_unread_offsets: u64,
@@ -96,9 +97,11 @@ pub fn next_read_offset(committed: Option<i64>, log: &Log) -> i64 {
     committed.unwrap_or(log.start).max(log.start)
 }
 
-/// Computes a group's lag. `readable` is the result of a [`crate::BatchScan`] starting at [`next_read_offset`]; without it, the offset
-/// difference is used as an upper bound. For a share group, `done` is the number of completed records after its start
-/// offset.
+/// Computes a group's lag in one partition.
+///
+/// `readable` is the result of a [`crate::BatchScan`] starting at [`next_read_offset`]. If it is `None`, the number of
+/// offsets up to the last stable offset is used as an upper bound. For a share group, `done` is the number of records
+/// after the group's start offset that are already completed.
 #[must_use]
 pub fn count(committed: Option<i64>, log: &Log, readable: Option<&ReadableRecords>, done: u64) -> Count {
     let state = match committed {
@@ -137,7 +140,8 @@ mod tests {
         ReadableRecords { records, is_upper_bound: false, oldest_timestamp: Some(Timestamp(5)) }
     }
 
-    /// Returns the unread, lost and in-transaction counts.
+    /// Returns the number of unread records, of offsets deleted before they were read, and of offsets past the last
+    /// stable offset.
     fn lag_counts(count: Count) -> (Option<u64>, u64, u64) {
         (count.records, count.deleted_unread_offsets, count.unstable_offsets)
     }
@@ -163,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn unusual_commits_get_own_state_and_no_negative_lag() {
+    fn commit_that_is_negative_or_past_log_end_never_yields_negative_lag() {
         let past = count(Some(100), &Log { start: 0, stable_end: 10, end: 10 }, None, 0);
         assert_eq!((past.state, lag_counts(past)), (State::PastLogEnd, (Some(0), 0, 0)));
         for committed in [-1, -2, i64::MIN] {

@@ -1,12 +1,13 @@
-//! A group's lag history: one day at minute resolution per topic, one hour at minute resolution per partition, and one
-//! month at hour resolution for both.
+//! A group's lag history. It covers one day at minute resolution per topic, one hour at minute resolution per
+//! partition, and one month at hour resolution for both topics and partitions.
 //!
 //! The history is stored in a compacted topic. Each record holds a [`Chunk`]: a few minutes or hours of samples for all
-//! topics of a group. The key identifies a slot, and slots are reused when their period has passed, so compaction
-//! bounds the log size and nothing needs to be deleted.
+//! topics of a group. The record key identifies one of a fixed number of slots, and a slot is reused once its chunk is
+//! too old to retain. Compaction therefore bounds the log size, and nothing needs to be deleted.
 //!
-//! Rewriting a chunk only adds samples: chunks for the same period are merged by taking the maximum. It is therefore
-//! safe for two coordinators to write during a move, or for a coordinator to restart in the middle of a chunk.
+//! Rewriting a chunk only adds samples, because chunks for the same period are merged by taking the maximum of each
+//! sample. It is therefore safe for the old and the new coordinator to both write during a coordinator change, or for a
+//! coordinator to restart in the middle of a chunk.
 
 mod chunk;
 mod view;
@@ -32,7 +33,7 @@ pub const PARTITIONS_MAX: usize = 10_000;
 /// A record of the lag history topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Identifies the group and the slot.
+    /// The record key, which identifies the group and the slot (the chunk's position in the group's circular history).
     pub key: Vec<u8>,
     /// The encoded chunk, or `None` (a tombstone) if the group was deleted.
     pub value: Option<Vec<u8>>,
@@ -47,7 +48,7 @@ pub struct TotalLag {
     pub is_upper_bound: bool,
     /// Offsets that were deleted before they were read.
     pub deleted_unread_offsets: u64,
-    /// Offsets after the start of an open transaction.
+    /// Number of offsets that cannot be read yet because they follow the start of an open transaction.
     pub unstable_offsets: u64,
     /// Number of unreachable partitions.
     pub unreachable_partitions: usize,
@@ -63,7 +64,7 @@ impl TotalLag {
         self.unstable_offsets += count.unstable_offsets;
     }
 
-    /// Adds another sum.
+    /// Adds the totals of `other` to these totals.
     pub fn include(&mut self, other: &TotalLag) {
         self.unreachable_partitions += other.unreachable_partitions;
         self.accumulate(other.lag);
@@ -89,8 +90,8 @@ pub struct Sample {
     pub topics: BTreeMap<Arc<str>, TotalLag>,
 }
 
-/// The part of a group's lag history that its coordinator keeps in memory: the open chunks and the last hour of total
-/// lag. The rest is in the log.
+/// The part of a group's lag history that the group's coordinator keeps in memory: the chunks that are still being
+/// filled, and the last hour of total lag. Older history is stored only in the lag history topic.
 #[derive(Clone, Debug, Default)]
 pub struct GroupHistory {
     open: Vec<Chunk>,
@@ -152,8 +153,9 @@ impl GroupHistory {
         due
     }
 
-    /// Starts new chunks for those whose period has ended, and returns the chunks to write. Both minute-resolution
-    /// chunks are written whenever any chunk ends; the hour-resolution chunk is written once an hour.
+    /// Replaces each chunk whose period has ended with an empty one, and returns the chunks to write to the log. Both
+    /// minute-resolution chunks are written whenever any chunk's period ends. The hour-resolution chunk is written once
+    /// an hour.
     fn roll_chunks(&mut self, minute: i64) -> Vec<Chunk> {
         if self.open.is_empty() {
             self.open = ChunkKind::ALL.iter().map(|kind| Chunk::for_minute(*kind, minute)).collect();
@@ -171,13 +173,15 @@ impl GroupHistory {
     }
 
     fn push_recent(&mut self, minute: i64, measure: LagMeasurement) {
-        // Also drops samples from the future, in case the clock moved backward.
+        // Drop samples older than an hour. Also drop samples dated in the future, which exist if the clock moved
+        // backward.
         self.recent_totals.retain(|(at, _)| *at < minute && *at > minute - MAX_RECENT_MINUTES as i64);
         self.recent_totals.push_back((minute, measure));
     }
 
-    /// Resumes from chunks that a previous coordinator wrote to the log. Chunks whose period has ended are only used to
-    /// restore the last hour.
+    /// Restores the in-memory history from chunks that a previous coordinator wrote to the log. Chunks for the current
+    /// period are merged into the chunks being filled. Older chunks are used only to restore the past hour of total
+    /// lag.
     pub fn resume(&mut self, chunks: &[Chunk], now: Timestamp) {
         let minute = Self::epoch_minute(now);
         if self.open.is_empty() {

@@ -18,7 +18,7 @@ pub const OFFSETS_MAX: usize = 100;
 pub struct LagRequest {
     /// Whether the first record's timestamp must be exact, which may require decompressing its batch.
     pub exact_timestamp: bool,
-    /// Offsets that groups read next.
+    /// The offsets to count unread records from. Each is the next offset that some group will read.
     pub offsets: Vec<i64>,
 }
 

@@ -3,11 +3,11 @@
 //! Numbers below 64 are exact. Larger ones are rounded to 1/64 of the next lower power of two, an error of less than
 //! 1%. Levels preserve order. Level 0 means "no value".
 
-/// Steps between a power of two and the next.
+/// Number of quantization levels between one power of two and the next.
 const STEPS_PER_POWER_OF_TWO: u64 = 64;
 const STEP_BITS: u32 = STEPS_PER_POWER_OF_TWO.trailing_zeros();
 
-/// Returns the level of `number`.
+/// Returns the quantization level of `number`. `None` maps to level 0.
 pub(crate) fn quantize(number: Option<u64>) -> u16 {
     let Some(number) = number else { return 0 };
     let level = if number < STEPS_PER_POWER_OF_TWO {

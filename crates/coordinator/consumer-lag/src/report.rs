@@ -53,8 +53,9 @@ fn trend_to_json(trend: &Trend) -> Value {
     })
 }
 
-/// Reports a group's latest sample for the topics that `may_know` allows, or `None` if there is no sample yet. The
-/// trend and the last hour are included only if all topics are allowed.
+/// Builds a JSON report of a group's latest lag sample, or returns `None` if there is no sample yet. Only topics for
+/// which `may_know` returns true are reported. The group's trend and its past hour of total lag are included only if no
+/// topic was filtered out.
 #[must_use]
 pub fn listed(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
     let Sample { sampled_at, topics } = history.last_sample();

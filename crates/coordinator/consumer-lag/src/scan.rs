@@ -27,7 +27,7 @@ pub struct ReadableRecords {
 pub struct BatchScan {
     next_offset: i64,
     end: i64,
-    /// The offset after the last batch that was seen.
+    /// The offset after the last batch that was scanned.
     next: i64,
     records: u64,
     oldest_timestamp: Option<Timestamp>,
@@ -70,13 +70,15 @@ impl BatchScan {
 
     /// Adds aborted transactions as (producer ID, first offset) pairs.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = (i64, i64)>) {
-        // A transaction that started before these batches was already added with earlier batches.
+        // Keep the existing entries, because an aborted transaction that started before the current batches was already
+        // added together with earlier batches.
         self.aborted.extend(aborted.into_iter().map(|(producer, first)| (first, producer)));
     }
 
-    /// Scans batches, the first of which must contain the next offset. Returns the number of log bytes covered. This
-    /// exceeds the input length if the last batch is truncated after its header, and is 0 if there is no complete
-    /// header.
+    /// Scans the batches in `bytes`. The first batch must contain the next offset to scan.
+    ///
+    /// Returns the total size of the scanned batches in the log. That size exceeds `bytes.len()` if the last batch is
+    /// truncated after its header, and is 0 if `bytes` holds no complete header.
     pub fn scan_batches(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while at < bytes.len() && !self.is_done() {
@@ -112,7 +114,8 @@ impl BatchScan {
         let read_before = (self.next_offset - header.base_offset.0).max(0);
         let partial_count = (read_before > 0).then(|| count_records_from(bytes, self.next_offset)).flatten();
         let (records, oldest) = partial_count.unwrap_or_else(|| {
-            // If a compacted batch is only partly available, the exact number of unread records is unknown.
+            // If only part of a compacted batch was read, its exact number of unread records is unknown, so compute an
+            // upper bound.
             let left = (last - self.next_offset.max(header.base_offset.0) + 1).min(count).max(0);
             (if is_dense { count - read_before } else { left }, Some(estimate_timestamp(header, read_before)))
         });

@@ -7,7 +7,7 @@ const MIN_SAMPLES: usize = 3;
 /// A group counts as keeping up if its oldest unread record is younger than this (ms). Allows for batching and commit
 /// delay.
 const KEEPING_UP_MAX_LAG_MS: u64 = 10_000;
-/// A group counts as stalled if its time lag grows at this fraction of real time or faster.
+/// A group counts as stalled if its time lag grows by at least this many seconds per second of elapsed time.
 const STALLED_THRESHOLD: f64 = 0.95;
 /// Lag counts as steady if it changes by less than this fraction per minute.
 const STEADY_THRESHOLD: f64 = 0.002;
@@ -95,7 +95,7 @@ impl Trend {
         })
     }
 
-    /// Describes the trend as a phrase that completes a sentence about the group.
+    /// Describes the trend as a phrase that can follow the group's name, such as "will catch up in about 12 minutes".
     #[must_use]
     pub fn describe(&self) -> String {
         match self.direction {
@@ -152,7 +152,8 @@ mod tests {
     use super::{Trend, duration};
     use crate::trend::LagMeasurement;
 
-    /// Returns the trend text after ten minutes. Each argument is (initial value, change per minute).
+    /// Returns the description of the trend for ten minutes of samples. `records` and `seconds` define the record lag
+    /// and the time lag, each as (initial value, change per minute).
     fn trend_text(records: (i64, i64), seconds: (i64, i64)) -> String {
         let at = |(from, by): (i64, i64), minute: i64| u64::try_from(from + by * minute).ok();
         let sample = |minute: i64| {

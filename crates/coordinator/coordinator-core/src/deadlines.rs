@@ -1,5 +1,5 @@
-//! Per-key deadlines. If several are set for a key, the earliest wins. Extending a deadline therefore costs nothing:
-//! the owner checks its state when woken and sets a new one.
+//! Per-key deadlines. If several deadlines are set for a key, only the earliest is kept. Extending a deadline therefore
+//! needs no update here: when the old deadline fires, the caller checks its own state and schedules a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use types::Monotonic;
@@ -68,7 +68,7 @@ mod tests {
     use types::Monotonic;
 
     #[test]
-    fn earliest_deadline_wins_and_keys_pop_in_time_order() {
+    fn keys_pop_in_order_of_their_earliest_deadline() {
         let mut deadlines = Deadlines::default();
         deadlines.schedule("b", Monotonic(20));
         deadlines.schedule("a", Monotonic(30));

@@ -39,7 +39,7 @@ use types::{ApiError, Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PendingRequestId(pub u64);
 
-/// The monotonic and wall-clock time, read once per step.
+/// The monotonic and wall-clock time. Both clocks are read once for each operation or timer tick of a state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// Monotonic time, for deadlines.
@@ -54,7 +54,7 @@ pub type Transaction = (ProducerId, ProducerEpoch);
 /// The source of a record that is being applied. A transactional record takes effect only when its transaction commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordOrigin {
-    /// The machine has just produced the record.
+    /// The record was just produced by the running state machine, rather than read from the log.
     Live {
         /// The transaction that the record belongs to, if any.
         transaction: Option<Transaction>,
@@ -90,7 +90,8 @@ pub enum TransactionOutcome {
 /// A marker that ends a transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionEnd {
-    /// The producer ID and the marker's epoch: the transaction's epoch, or a later one that fences it.
+    /// The producer ID and the epoch in the marker. The epoch is either the transaction's own epoch or a later epoch
+    /// that fences the producer.
     pub transaction: Transaction,
     /// Whether the transaction commits or aborts.
     pub outcome: TransactionOutcome,
@@ -100,8 +101,8 @@ pub struct TransactionEnd {
 
 /// A coordinator state machine, whose state is built by replaying records.
 ///
-/// [`StateMachine::apply`] is the only way to change durable state. Any other state (sessions, waiting members) is lost with
-/// the shard, and clients must be able to rebuild it.
+/// [`StateMachine::apply`] is the only way to change durable state. Any other state, such as sessions and waiting
+/// members, is lost when the partition is unloaded, so clients must be able to rebuild that state.
 pub trait StateMachine {
     /// One state change, as stored in the log.
     type Record: Clone + fmt::Debug;
@@ -109,11 +110,13 @@ pub trait StateMachine {
     type Reply: fmt::Debug;
     /// Identifies a timer.
     type Timer: Clone + Ord + fmt::Debug;
-    /// An external action to run once a decision is committed, or [`std::convert::Infallible`] if the machine has none.
-    /// Pending actions are lost with the shard, so [`StateMachine::on_loaded`] must request them again.
+    /// An external action to run once an operation's records are committed, or [`std::convert::Infallible`] if the
+    /// state machine has no such actions. Pending actions are lost when the partition is unloaded, so
+    /// [`StateMachine::on_loaded`] must request them again.
     type PostCommitAction: fmt::Debug;
 
-    /// Applies one record. Must not fail: invalid records must be rejected earlier, by the decision or the log reader.
+    /// Applies one record to the state. This must not fail, so an invalid record must be rejected earlier: by the
+    /// operation that produces the record, or by the code that reads it from the log.
     fn apply(&mut self, record: &Self::Record, origin: RecordOrigin);
 
     /// Ends a transaction that wrote into this partition.
@@ -130,17 +133,19 @@ pub trait StateMachine {
     fn record_bytes(record: &Self::Record) -> usize;
 }
 
-/// The records, responses, timers and actions that a decision produced. None of them has been executed yet.
+/// The records, responses, timers and post-commit actions that one operation on a state machine produced. The shard
+/// executes them after the operation returns.
 pub struct Effects<M: StateMachine + ?Sized> {
     pub(crate) changes: Vec<Change<M::Record>>,
-    /// The number of changes at the end of each atomic part (see `end_atomic_part`).
+    /// For each atomic part (a run of changes that must go into the same batch), the total number of changes up to the
+    /// end of that part. See `end_atomic_part`.
     pub(crate) atomic_part_ends: Vec<usize>,
     pub(crate) replies: Vec<ReadyResponse<M::Reply>>,
     pub(crate) timers: Vec<(M::Timer, Monotonic)>,
     pub(crate) actions: Vec<M::PostCommitAction>,
 }
 
-/// A record or transaction marker that a decision writes to the log.
+/// A record or transaction marker that a state machine operation writes to the log.
 pub(crate) enum Change<R> {
     Record { record: R, is_applied: bool, transaction: Option<Transaction> },
     End(TransactionEnd),
@@ -168,13 +173,13 @@ impl<M: StateMachine + ?Sized> Default for Effects<M> {
 }
 
 impl<M: StateMachine + ?Sized> Effects<M> {
-    /// Appends a record; it is applied right after the decision.
+    /// Appends a record. The shard applies the record to the state machine as soon as the current operation returns.
     pub fn append(&mut self, record: M::Record) {
         self.changes.push(Change::Record { record, is_applied: false, transaction: None });
     }
 
-    /// Appends a record that takes effect when `transaction` commits. It must not be mixed with other kinds of records
-    /// in one part of a decision.
+    /// Appends a record that takes effect when `transaction` commits. Transactional records must not share an atomic
+    /// part (see `end_atomic_part`) with other kinds of records.
     pub fn append_in_transaction(&mut self, record: M::Record, transaction: Transaction) {
         self.changes.push(Change::Record { record, is_applied: false, transaction: Some(transaction) });
     }
@@ -184,13 +189,15 @@ impl<M: StateMachine + ?Sized> Effects<M> {
         self.changes.push(Change::End(end));
     }
 
-    /// Appends a record for a change that the decision has already made to the state. The record is not applied again.
+    /// Appends a record for a change that the current operation has already made to the state. The record is written to
+    /// the log but not applied again.
     pub fn append_applied(&mut self, record: M::Record) {
         self.changes.push(Change::Record { record, is_applied: true, transaction: None });
     }
 
-    /// Ends an atomic part of the decision. Later records may go into a later batch, so a crash can lose them but keep
-    /// the earlier ones. Without this call, all records of a decision go into one batch, however large.
+    /// Ends an atomic part: a run of records that must be written in the same batch. Records appended after this call
+    /// may go into a later batch, so a crash can lose them while keeping the earlier records. Without this call, all
+    /// records of an operation go into one batch, however large.
     pub fn end_atomic_part(&mut self) {
         self.atomic_part_ends.push(self.changes.len());
     }
@@ -211,7 +218,7 @@ impl<M: StateMachine + ?Sized> Effects<M> {
         self.timers.push((timer, at));
     }
 
-    /// Returns the records so far, for tests and composite decisions.
+    /// Returns the records appended so far. Used by tests and by operations that are composed of other operations.
     pub fn records(&self) -> impl Iterator<Item = &M::Record> {
         self.changes.iter().filter_map(Change::record)
     }

@@ -15,7 +15,7 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// A response that is ready to be sent.
 #[derive(Debug)]
 pub struct ReadyResponse<R> {
-    /// The request.
+    /// The ID of the request that this response answers.
     pub request_id: PendingRequestId,
     /// The response.
     pub reply: Result<R, ApiError>,
@@ -44,7 +44,8 @@ pub struct StagedBatch<R> {
 /// The condition that a held response waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReleaseCondition {
-    /// This many records, counted since the shard opened, must have been appended, and then committed.
+    /// The response is released once the shard has appended this many records since it opened, and those records are
+    /// committed.
     Staged(u64),
     /// This offset must be committed.
     Committed(Offset),
@@ -70,11 +71,12 @@ pub struct Shard<M: StateMachine> {
     machine: M,
     timers: Deadlines<M::Timer>,
     staged: VecDeque<StagedChange<M::Record>>,
-    /// How many changes were staged, and how many of those appended, since the shard opened.
+    /// Number of changes staged since the shard opened. The next field counts how many of them have been appended to
+    /// the log.
     staged_count: u64,
     appended_count: u64,
-    /// Number of changes, since the shard opened, that may be appended without waiting for the previous batch to
-    /// commit.
+    /// Changes up to this count, which starts at 0 when the shard opens, may be appended without waiting for the
+    /// previous batch to commit.
     appendable_count: u64,
     /// Number of changes in the batch that was taken but not yet reported as appended.
     appending_count: u64,
@@ -124,13 +126,14 @@ impl<M: StateMachine> Shard<M> {
         self.apply_effects(effects);
     }
 
-    /// Returns the machine for inspection. Its state may be uncommitted, so responses must go through
-    /// [`Effects::reply`].
+    /// Returns the state machine for inspection. Its state may include uncommitted changes, so any response based on it
+    /// must be sent with [`Effects::reply`], which waits for the commit.
     pub fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// Runs a decision on the machine, then applies and stages its records.
+    /// Runs the operation `decide` on the state machine, then applies the records that the operation produced and
+    /// stages them for appending.
     pub fn run_operation<T>(&mut self, decide: impl FnOnce(&mut M, &mut Effects<M>) -> T) -> T {
         let mut effects = Effects::default();
         let result = decide(&mut self.machine, &mut effects);
@@ -151,8 +154,8 @@ impl<M: StateMachine> Shard<M> {
                 ends_atomic_part: atomic_part_ends.peek() == Some(&(at + 1)),
             });
             self.staged_count += 1;
-            // Transaction state is queried from the partition, so everything decided so far must be appended without
-            // delay.
+            // The state of a transaction is looked up in the partition's log, not in this shard. All changes staged so
+            // far must therefore be appended without waiting for the previous batch to commit.
             if kind != BatchKind::Plain {
                 self.appendable_count = self.staged_count;
             }
@@ -214,8 +217,8 @@ impl<M: StateMachine> Shard<M> {
     /// Returns the next batch to append, if any.
     ///
     /// While an earlier batch is uncommitted, only full batches are returned. Under load, one batch therefore carries
-    /// many requests, while an idle shard adds no delay. Transactional records never wait. A batch is written
-    /// atomically, so it never ends inside a part of a decision.
+    /// the records of many requests, while an idle shard adds no delay. Transactional records are never held back. A
+    /// batch never ends inside an atomic part of an operation, because only a whole batch is written atomically.
     pub fn take_batch(&mut self) -> Option<StagedBatch<M::Record>> {
         if self.appending_count > 0 {
             return None;
@@ -228,7 +231,8 @@ impl<M: StateMachine> Shard<M> {
                 break;
             }
             bytes += staged.record.as_ref().map_or(0, M::record_bytes);
-            // A part that exceeds the batch size gets a batch of its own.
+            // End the batch before the atomic part that would exceed the size limit. A part that exceeds the limit by
+            // itself gets a batch of its own.
             if bytes > BATCH_BYTES_MAX && count > 0 {
                 break;
             }

@@ -1,11 +1,11 @@
-//! A randomized test harness that every machine must pass. It runs random decisions on a shard with an in-memory log,
-//! interleaved with appends, commits, clock advances and restarts.
+//! A randomized test harness that every coordinator state machine must pass. It runs random operations on a shard with
+//! an in-memory log, interleaved with appends, commits, clock advances and restarts.
 //!
 //! It checks that:
 //!
-//! - A request gets at most one response, and only after everything decided before it is committed.
+//! - A request gets at most one response, and only after all records produced before that response are committed.
 //! - No due timer is left unfired.
-//! - Replaying the log produces the live machine's state.
+//! - Replaying the log produces the same state as the running state machine has.
 
 use crate::{BatchKind, Effects, Now, PendingRequestId, RecordOrigin, Shard, StagedBatch, StateMachine};
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub trait TestDriver {
         reply: Result<<Self::Machine as StateMachine>::Reply, types::ApiError>,
     );
 
-    /// Receives a post-commit action. Everything decided before it is committed.
+    /// Receives a post-commit action. All records produced before the action was requested are committed by now.
     fn on_action(&mut self, action: <Self::Machine as StateMachine>::PostCommitAction);
 
     /// Called after the shard is reloaded from its log. Waiting requests have failed and sessions start over.
@@ -51,7 +51,7 @@ pub trait TestDriver {
 }
 
 struct Log<R> {
-    /// `None` for a marker.
+    /// The log's entries, each with the kind of its batch. The record is `None` for a transaction marker.
     entries: Vec<(Option<R>, BatchKind)>,
     committed: usize,
 }
@@ -77,7 +77,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
     let mut now = Now { mono: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
     let mut shard = Shard::new(script.new_machine());
     shard.open(now, Offset::ZERO, Offset::ZERO);
-    // For each pending request, the number of records decided before it arrived.
+    // For each pending request, the number of records that the state machine had produced before the request arrived.
     let mut open: BTreeMap<PendingRequestId, usize> = BTreeMap::new();
     for step in 0..steps {
         let context = || format!("seed {seed}, step {step}");

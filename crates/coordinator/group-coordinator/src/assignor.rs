@@ -40,8 +40,9 @@ pub struct GroupSpec<'a> {
     pub members: BTreeMap<&'a str, MemberSpec<'a>>,
     /// The partition count of each subscribed topic.
     pub partition_counts: BTreeMap<Uuid, i32>,
-    /// Whether all members have the same subscription, as Kafka defines it: nonexistent topics and regular expressions
-    /// count too. Subscriptions that are written differently are heterogeneous even if they match the same topics.
+    /// Whether all members have the same subscription. As in Kafka, subscriptions are compared as written, including
+    /// nonexistent topics and regular expressions. Two subscriptions that are written differently therefore differ even
+    /// if they match the same topics.
     pub is_homogeneous: bool,
 }
 

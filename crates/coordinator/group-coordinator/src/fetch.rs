@@ -72,8 +72,9 @@ impl Groups {
         }
     }
 
-    /// Returns the offsets of all topics. With `require_stable`, this includes partitions whose first commit is in an
-    /// open transaction. A consumer that did not see them would restart from the beginning.
+    /// Returns the group's committed offsets for all topics. With `require_stable`, the result also lists partitions
+    /// whose first offset commit is still in an open transaction. If those partitions were omitted, a consumer would
+    /// assume that nothing is committed and restart from the beginning.
     fn fetch_all(&self, group: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics<'static>> {
         let mut topics: Vec<OffsetFetchResponseTopics<'static>> = Vec::new();
         for (topic, partition) in self.offsets.group_partitions(group) {

@@ -102,9 +102,11 @@ pub enum Reply {
     ShareDescribe(Vec<m::share_group_describe_response::DescribedGroup<'static>>),
     /// The partitions for which a share group has state.
     SharePartitions(share::PartitionsByTopicId),
-    /// The result of AlterShareGroupOffsets, to be sent once the share coordinator has accepted it.
+    /// The group coordinator's result for AlterShareGroupOffsets. It is sent to the client once the share coordinator
+    /// has accepted the new offsets.
     AlterShareOffsets(share::AlterOffsetsResult),
-    /// The intermediate result of DeleteShareGroupOffsets, which now goes to the share coordinator.
+    /// The group coordinator's intermediate result for DeleteShareGroupOffsets. The share coordinator must delete the
+    /// state of the listed topics next.
     ShareDeleted(share::Deleted),
     /// The share groups being deleted, each with the partitions whose state the share coordinator must delete.
     DeletingShareGroups(Vec<(String, share::PartitionsByTopicId)>),
@@ -117,7 +119,7 @@ pub enum Reply {
 /// Identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A deadline of this group. The group determines which one is due.
+    /// One of the given group's deadlines. When the timer fires, the group checks which of its deadlines is due.
     Group(GroupId),
     /// The periodic check for expired offsets.
     OffsetRetention,
@@ -139,8 +141,8 @@ pub struct Groups {
     share_configs: share::Configs,
     /// The metadata offset at which a topic was last created.
     last_new_topic_offset: i64,
-    /// During log replay, the existing group whose offsets were read last. Saves a lookup for each of a commit's many
-    /// offsets.
+    /// During log replay, the ID of the group that the last offset record belonged to. That group is known to exist, so
+    /// the remaining records of the same offset commit can skip the group lookup.
     last_replayed_group: Option<Box<str>>,
 }
 
@@ -332,7 +334,8 @@ impl Groups {
         Some((group, live, step))
     }
 
-    /// Returns the existing group's shared ID, or allocates a new one.
+    /// Returns `id` as a `GroupId`. Reuses the reference-counted string of an existing group, and otherwise allocates a
+    /// new one.
     pub(crate) fn id(&self, id: &str) -> GroupId {
         self.groups.get_key_value(id).map_or_else(|| Arc::from(id), |(known, _)| Arc::clone(known))
     }
@@ -350,8 +353,9 @@ impl Groups {
             Some(_) if G::is_removed_by(record) => self.remove(id),
             Some(group) => group.apply(record),
             None if record.is_tombstone() => {}
-            // A classic group that only holds offsets has no record of its own. If there are records of two group
-            // types, the later ones win.
+            // No group of type `G` has this ID, so create one. It replaces any group of another type: either a classic
+            // group that only holds offsets and has no group record of its own, or a group whose records came earlier
+            // in the log.
             None => {
                 let mut group = G::default();
                 group.apply(record);
@@ -373,7 +377,8 @@ impl Groups {
     }
 }
 
-/// Returns a group and its shared ID with a single lookup. A lookup is half the cost of a heartbeat.
+/// Returns a group and its reference-counted ID with a single map lookup. Avoiding a second lookup matters because one
+/// lookup accounts for half the cost of a heartbeat.
 fn get_id_and_group_mut<'a>(groups: &'a mut BTreeMap<GroupId, Group>, id: &str) -> Option<(GroupId, &'a mut Group)> {
     let (known, group) = groups.range_mut::<str, _>((Bound::Included(id), Bound::Unbounded)).next()?;
     (**known == *id).then(|| (Arc::clone(known), group))

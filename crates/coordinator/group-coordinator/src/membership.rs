@@ -6,7 +6,8 @@ use types::{ApiError, ErrorCode};
 
 /// Approximate encoding overhead per topic name, in bytes.
 const NAME_BYTES: usize = 8;
-/// Maximum total size of a member's topic names in bytes. The rest of its metadata is small.
+/// Maximum total size in bytes of the topic names that a member subscribes to. It is 1 MiB below the record size limit,
+/// which leaves room for the member's other metadata.
 const NAMES_BYTES_MAX: usize = RECORD_BYTES_MAX - (1 << 20);
 
 /// Returns whether a member's subscribed topic names fit in one record.
@@ -27,11 +28,12 @@ pub(crate) fn unreleased_instance_error(member_id: &str, instance: &str, owner: 
     ApiError::new(ErrorCode::UnreleasedInstanceId, reason)
 }
 
-/// Checks that the member `found` for an instance ID has the given member ID, and returns it.
+/// Checks that `found`, the member that currently holds an instance ID, has the given member ID. Returns that member.
 ///
 /// # Errors
 ///
-/// Returns UNKNOWN_MEMBER_ID if there is no such member, or FENCED_INSTANCE_ID if another member has replaced it.
+/// Returns UNKNOWN_MEMBER_ID if no member holds the instance ID, or FENCED_INSTANCE_ID if a member with a different
+/// member ID holds it.
 pub(crate) fn check_instance<'a, M>(
     found: Option<(&str, &'a M)>,
     member_id: &str,
@@ -46,8 +48,9 @@ pub(crate) fn check_instance<'a, M>(
     Ok(member)
 }
 
-/// Validates the member epoch in a request. It must be the current epoch, or the previous one if the member missed a
-/// response. In that case the member must not own anything outside its current assignment.
+/// Validates the member epoch in a request. The member's current epoch is accepted. Its previous epoch is also
+/// accepted, in case the member missed a response, but only if the member reports owning nothing outside its current
+/// assignment.
 ///
 /// # Errors
 ///

@@ -1,8 +1,8 @@
 //! Each group's recent rebalance history: which members joined, left or were fenced and why, how long the rebalance
 //! took, and which partitions moved.
 //!
-//! The history is bounded, kept in memory and lost when the coordinator moves. It is only diagnostic and never affects
-//! decisions.
+//! The history is bounded in size, kept in memory and lost when the coordinator moves. It is used only for diagnostics
+//! and never affects the coordinator's behavior.
 
 use crate::group_id::GroupId;
 use coordinator_core::Now;
@@ -15,16 +15,19 @@ use types::Timestamp;
 pub const MAX_REBALANCES: usize = 32;
 /// Maximum number of events retained per rebalance. Further events are only counted.
 pub const EVENTS_MAX: usize = 64;
-/// Maximum length of an event's text in bytes. The text includes client-supplied strings.
+/// Maximum length of an event's text in bytes. The limit is needed because the text includes strings supplied by
+/// clients.
 pub const MAX_EVENT_TEXT_BYTES: usize = 4_096;
 /// Maximum number of partition moves retained per rebalance. Further moves are only counted.
 pub const MAX_MOVES: usize = 256;
-/// Maximum number of partitions per group whose owners are tracked between rebalances. Larger groups report no moves.
+/// Maximum number of partitions per group whose owners are tracked between rebalances. For a group with more
+/// partitions, the history lists no partition moves.
 pub const OWNED_MAX: usize = 10_000;
 
 /// Approximate memory limit for a shard's history, in bytes. The oldest rebalances across all groups are evicted first.
 pub const SHARD_BYTES_MAX: usize = 1 << 20;
-/// Estimated sizes of a rebalance, an event and a move, excluding their text.
+/// Estimated memory use in bytes of a rebalance entry, an event and a partition move, not counting the text that they
+/// hold.
 const REBALANCE_BYTES: usize = 200;
 const EVENT_BYTES: usize = 40;
 const MOVE_BYTES: usize = 72;
@@ -54,7 +57,8 @@ pub struct PartitionMove {
     pub to: Option<Arc<str>>,
 }
 
-/// A history entry: one rebalance, or a change that did not need one.
+/// An entry in a group's rebalance history. It describes either one rebalance or a membership change that needed no
+/// rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rebalance {
     /// Time of the first event.
@@ -63,11 +67,12 @@ pub struct Rebalance {
     pub ended_at: Option<Timestamp>,
     /// Duration in ms, measured by the monotonic clock.
     pub duration_ms: Option<u64>,
-    /// Whether members had to rejoin or change partitions. False for a returning static member.
+    /// Whether this entry is a real rebalance, in which members had to rejoin or change partitions. False if the entry
+    /// only records the return of a static member.
     pub is_rebalance: bool,
     /// The resulting generation or epoch.
     pub generation: i32,
-    /// The number of members at the end.
+    /// The number of members in the group when the rebalance ended.
     pub members: usize,
     /// The events that triggered the rebalance or occurred during it.
     pub events: Vec<Event>,
@@ -78,7 +83,8 @@ pub struct Rebalance {
     /// Number of moves dropped beyond [`MAX_MOVES`].
     pub moves_dropped: usize,
     started_mono: types::Monotonic,
-    /// Sequence number across all groups of the shard.
+    /// The position of this entry among the history entries of all groups in the shard. Entries with the lowest numbers
+    /// are evicted first.
     sequence: u64,
     bytes: usize,
 }
@@ -129,7 +135,8 @@ impl Rebalance {
 #[derive(Debug, Default)]
 pub struct RebalanceHistories {
     groups: BTreeMap<GroupId, GroupRebalanceHistory>,
-    /// The group of each retained rebalance by sequence number, oldest first.
+    /// Maps the sequence number of each retained rebalance to its group, so that the oldest rebalance in the shard can
+    /// be found.
     groups_by_sequence: BTreeMap<u64, GroupId>,
     next_sequence: u64,
     bytes: usize,
@@ -164,8 +171,8 @@ impl RebalanceHistories {
         self.evict_to_limit();
     }
 
-    /// Records an event that needs no rebalance, such as a static member returning and fencing the previous holder of
-    /// its instance ID.
+    /// Records an event that needs no rebalance. An example is a static member that returns and fences the previous
+    /// holder of its instance ID.
     pub(crate) fn record_standalone_event(
         &mut self,
         group: &GroupId,
@@ -193,7 +200,8 @@ impl RebalanceHistories {
         }
     }
 
-    /// Stores the new owners of a group's partitions, and records the differences as moves of the current rebalance.
+    /// Stores the new owners of a group's partitions. Each partition whose owner changed is recorded as a move in the
+    /// current rebalance.
     pub(crate) fn assigned(&mut self, group: &GroupId, mut owners: Owners) {
         let history = self.groups.entry(GroupId::clone(group)).or_default();
         if owners.len() > OWNED_MAX {
@@ -299,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn full_shard_evicts_oldest_rebalances() {
+    fn oldest_rebalances_are_evicted_when_shard_history_exceeds_memory_limit() {
         let mut histories = RebalanceHistories::default();
         let groups: Vec<GroupId> = (0..200).map(|number| GroupId::from(format!("group-{number}"))).collect();
         for round in 0..40 {
@@ -317,7 +325,8 @@ mod tests {
         assert_eq!((histories.bytes, histories.groups_by_sequence.len()), (0, 0));
     }
 
-    /// Clients supply a join reason, which can be a hundred megabytes long.
+    /// Event text must be truncated because it includes the client's join reason, which can be a hundred megabytes
+    /// long.
     #[test]
     fn long_event_text_is_truncated() {
         let mut histories = RebalanceHistories::default();

@@ -1,14 +1,15 @@
 //! The records of `__consumer_offsets`, encoded as Kafka's key and value messages.
 //!
-//! A key starts with an int16 record type and a value with an int16 version. A null value is a tombstone. Record types
-//! added by a later Kafka version are distinguished from corrupt records, so that its log can be loaded.
+//! A key starts with an int16 record type, and a value starts with an int16 version. A null value is a tombstone. An
+//! unknown record type is reported differently from a corrupt record, so that a log written by a later Kafka version
+//! can still be loaded.
 
 use protocol::messages as m;
 use protocol::wire::{Decode, DecodeError, Encode, Message, Reader, Writer};
 use std::fmt;
 
 /// Maximum record size in bytes. A request that would need a larger record is rejected, so that the log can always be
-/// loaded again. Kafka's limit, the topic's `max.message.bytes`, is lower.
+/// loaded again. Kafka has a lower limit: the `max.message.bytes` of `__consumer_offsets`.
 pub const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// Generates functions that build a record key from its string fields.
@@ -51,7 +52,8 @@ impl std::error::Error for RecordError {}
 
 macro_rules! records {
     ($($(#[$doc:meta])* $kind:literal $name:ident: $key:ty, $value:ty, $decode_key:ident, $decode_value:ident, |$v:ident| $version:expr, $group:ident;)*) => {
-        /// One change of a group or of a committed offset; `None` is a tombstone.
+        /// A record of `__consumer_offsets`: one change to a group or to a committed offset. A value of `None` is a
+        /// tombstone.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Record {
             $($(#[$doc])* $name($key, Option<$value>),)*
@@ -210,7 +212,8 @@ records! {
     2 Classic: m::group_metadata_key::GroupMetadataKey<'static>, m::group_metadata_value::GroupMetadataValue<'static>, classic_key, classic_value, |_value| 3, group;
     /// A consumer group's epoch.
     3 Consumer: m::consumer_group_metadata_key::ConsumerGroupMetadataKey<'static>, m::consumer_group_metadata_value::ConsumerGroupMetadataValue, consumer_key, decode_message, |_value| 0, group_id;
-    /// Metadata of the subscribed topics, as stored by Kafka before 4.1. Only tombstones are written.
+    /// Metadata of a consumer group's subscribed topics, as stored by Kafka before 4.1. Thalweg writes only tombstones
+    /// for this record type.
     4 ConsumerPartitions: m::consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey<'static>,
         m::consumer_group_partition_metadata_value::ConsumerGroupPartitionMetadataValue<'static>, consumer_partition_key, consumer_partition_value, |_value| 0, group_id;
     /// A consumer group's member and its subscription.
@@ -245,7 +248,7 @@ records! {
     /// The topics that a regular expression matches.
     16 ConsumerRegex: m::consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey<'static>,
         m::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue<'static>, consumer_regex_key, consumer_regex_value, |_value| 0, group_id;
-    /// A streams group's epoch and the metadata at its start.
+    /// A streams group's epoch, and the group's metadata from the time when that epoch began.
     17 Streams: m::streams_group_metadata_key::StreamsGroupMetadataKey<'static>, m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>, streams_key, streams_value, |_value| 0, group_id;
     /// A streams group member's metadata.
     19 StreamsMember: m::streams_group_member_metadata_key::StreamsGroupMemberMetadataKey<'static>,

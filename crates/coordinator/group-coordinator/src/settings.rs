@@ -27,7 +27,8 @@ pub struct Settings {
     pub share: ShareSettings,
 }
 
-/// A broker default and the bounds for a group's override.
+/// A config that groups can override: the broker's default value, and the minimum and maximum values that a group may
+/// set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BoundedConfig {
     /// The broker's default, in ms.
@@ -39,7 +40,8 @@ pub struct BoundedConfig {
 }
 
 impl BoundedConfig {
-    /// Returns the group's override clamped to the bounds (KIP-1191), or the default.
+    /// Returns the group's override clamped to the broker's bounds (KIP-1191), or the broker's default if the group has
+    /// no override.
     #[must_use]
     pub fn effective_value(&self, override_ms: Option<i32>) -> i32 {
         override_ms.map_or(self.default_ms, |override_ms| override_ms.max(self.min_ms).min(self.max_ms))
@@ -136,7 +138,8 @@ pub struct ShareSettings {
     pub assignment_interval: BoundedConfig,
     /// group.share.max.size.
     pub size_max: usize,
-    /// Time in ms after which an unconfirmed state initialization is requested again from the share coordinator.
+    /// Time in ms after which the group coordinator repeats its request to the share coordinator to initialize
+    /// partition state, if the earlier request has not completed.
     pub initialize_retry_ms: i64,
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn join_heartbeat(member: &str) -> TestHeartbeat {
     }
 }
 
-/// Builds a heartbeat without any changes.
+/// Builds a routine heartbeat that reports no change to the member's subscription or owned partitions.
 pub(crate) fn plain_heartbeat(member: &str, epoch: i32) -> TestHeartbeat {
     TestHeartbeat { epoch, rebalance_ms: -1, topics: None, owned: None, ..join_heartbeat(member) }
 }
@@ -199,7 +199,7 @@ impl Harness {
         }
     }
 
-    /// Takes the response for a ticket, if there is one.
+    /// Removes and returns the response to the request with ID `ticket`, or `None` if there is no response yet.
     pub(crate) fn take_reply(&mut self, ticket: u64) -> Option<Result<Reply, ApiError>> {
         self.replies.remove(&ticket)
     }
@@ -253,7 +253,8 @@ impl Harness {
         }
     }
 
-    /// Joins twice, as a client without a member ID must (KIP-394). Returns the member ID and the ticket.
+    /// Sends JoinGroup twice, as a new member must (KIP-394): first to obtain a member ID, then with that ID. Returns
+    /// the member ID and the request ID of the second request.
     pub(crate) fn join_new(&mut self, joining: &TestJoin) -> (String, u64) {
         let first = self.join(joining);
         let first = self.join_response(first);

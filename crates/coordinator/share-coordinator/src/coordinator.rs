@@ -1,8 +1,9 @@
 //! The share coordinator. [`ShareStates`] holds the share-partition state stored in one partition of
 //! `__share_group_state`. It is a replicated [`StateMachine`] that uses Kafka's record formats.
 //!
-//! Writes are incremental and may arrive late or twice: for each record the highest delivery count wins, and the start
-//! offset only advances. A write from before the last leader change or reset is fenced by its epoch.
+//! Partition leaders send incremental writes, which may arrive late or twice. To tolerate that, the highest delivery
+//! count wins for each record, and the start offset only advances. A write from before the last leader change or offset
+//! reset is fenced by its leader epoch or state epoch.
 
 mod merge;
 mod record;
@@ -18,9 +19,11 @@ use record::{batch_from_snapshot, batch_from_update, batch_to_snapshot, batch_to
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ErrorCode, Uuid};
 
-/// The start offset of a share-partition that has none yet. Its leader determines where to start.
+/// The placeholder start offset of a share-partition whose start offset is not set yet. The partition leader then
+/// determines where to start.
 pub const UNINITIALIZED_START_OFFSET: i64 = -1;
-/// The delivery complete count while there is no start offset.
+/// The placeholder for the number of complete (acknowledged or archived) records while a share-partition has no start
+/// offset.
 const UNINITIALIZED_COMPLETE_COUNT: i32 = -1;
 
 /// The settings of a coordinator.
@@ -53,7 +56,7 @@ pub struct StateUpdate {
     pub state_epoch: i32,
     /// The leader's epoch.
     pub leader_epoch: i32,
-    /// The start offset. All records before it are complete.
+    /// The share-partition's start offset. All records before it are complete, meaning acknowledged or archived.
     pub start: i64,
     /// The number of complete records at or after the start offset.
     pub complete_count: i32,
@@ -110,7 +113,7 @@ pub struct ShareStates {
     settings: Settings,
     image: MetadataImage,
     states: BTreeMap<Key, State>,
-    /// Number of records in the log since all share-partitions were last snapshotted.
+    /// Number of records appended to the log since the last time a snapshot was written for every share-partition.
     records: u64,
 }
 
@@ -208,7 +211,8 @@ impl ShareStates {
         effects.reply(ticket, reply);
     }
 
-    /// Reads the state for a leader that takes over the partition. Older leaders can no longer write afterward.
+    /// Reads a share-partition's state for a new partition leader. After this read, writes from leaders with an older
+    /// leader epoch are fenced.
     ///
     /// # Errors
     ///
@@ -299,9 +303,10 @@ impl ShareStates {
         effects.reply(ticket, checked.map(|()| Reply::Done));
     }
 
-    /// Writes a new snapshot of every share-partition, so that the log before them can be deleted. The topic is not
-    /// compacted: as in Kafka, the coordinator prunes it. Returns `false` and writes nothing if the log is too short to
-    /// be worth pruning.
+    /// Writes a new snapshot of every share-partition, so that all earlier records in the log can be deleted. As in
+    /// Kafka, `__share_group_state` is not compacted, so the coordinator must prune the log itself.
+    ///
+    /// Returns `false` and writes nothing if the log is too short to be worth pruning.
     pub fn snapshot_all(&mut self, now: Now, effects: &mut Effects<Self>) -> bool {
         if self.records < MIN_RECORDS_TO_SNAPSHOT_ALL.max(4 * self.states.len() as u64) {
             return false;
@@ -314,7 +319,8 @@ impl ShareStates {
         true
     }
 
-    /// Returns the record for a change: usually an update, and periodically a full snapshot.
+    /// Returns the record that persists a state change. This is usually an incremental update, but it is a full
+    /// snapshot once `updates_per_snapshot` updates have been written.
     fn next(&self, now: Now, key: &Key, state: &State, summary: Summary, changed: &[StateBatch]) -> Record {
         if state.updates >= self.settings.updates_per_snapshot {
             let batches = merge::merge_batches(&state.batches, changed, summary.start);
@@ -335,9 +341,11 @@ impl ShareStates {
 /// Minimum number of log records before snapshotting all share-partitions is worthwhile.
 const MIN_RECORDS_TO_SNAPSHOT_ALL: u64 = 1_000;
 
-/// Rejects offsets that no log can reach. Sums and differences of the remaining ones cannot overflow.
+/// Rejects offsets that are too large for any real log. The bound ensures that sums and differences of accepted offsets
+/// cannot overflow.
 ///
 /// # Errors
+///
 /// Returns INVALID_REQUEST for an offset beyond ±2^61.
 pub fn check_offsets(offsets: impl IntoIterator<Item = i64>) -> Result<(), ApiError> {
     match offsets.into_iter().find(|offset| offset.unsigned_abs() > 1 << 61) {
@@ -420,7 +428,7 @@ impl StateMachine for ShareStates {
                     updates: 0,
                 });
                 let known = &mut state.summary;
-                // As in Kafka, -1 means unchanged.
+                // As in Kafka, -1 in a field of an update record means that the field is unchanged.
                 if value.leader_epoch != -1 {
                     known.leader_epoch = value.leader_epoch;
                 }

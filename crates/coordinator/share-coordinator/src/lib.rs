@@ -54,7 +54,8 @@ impl Key {
 }
 
 impl fmt::Display for Key {
-    /// Formats the key as FindCoordinator expects it. The hash of this form selects the shard that holds the state.
+    /// Formats the key as FindCoordinator expects it. The hash of the resulting string selects the partition of
+    /// `__share_group_state` that holds the state.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.group, self.topic, self.partition)
     }

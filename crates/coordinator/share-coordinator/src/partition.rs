@@ -98,7 +98,8 @@ impl DeliveryState {
 enum State {
     Is(DeliveryState),
     Acquired(AcquisitionLock),
-    /// The holder has acknowledged the records, and the write with this number is in flight.
+    /// The member that holds the records has acknowledged them, but the write that persists the acknowledgement has not
+    /// completed. The fields are the resulting state, the member's lock and the ID of the write.
     PendingWrite(DeliveryState, AcquisitionLock, u64),
 }
 
@@ -109,7 +110,7 @@ struct InFlightRange {
     /// The delivery count.
     count: i16,
     state: State,
-    /// The first and last offsets of the range in which these records were first acquired.
+    /// The first and last offsets of the larger range that these records were part of when they were first acquired.
     original_range: (i64, i64),
 }
 
@@ -118,7 +119,8 @@ impl InFlightRange {
         self.state == State::Is(DeliveryState::Available)
     }
 
-    /// Returns whether the records are complete, assuming that the in-flight write succeeds.
+    /// Returns whether the records are complete (acknowledged or archived), assuming that any pending write of their
+    /// state succeeds.
     fn is_complete(&self) -> bool {
         matches!(self.state, State::Is(outcome) | State::PendingWrite(outcome, ..) if outcome.is_final())
     }
@@ -163,8 +165,8 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Restores a share-partition from its persisted state. Acquisitions under the previous leader were not persisted,
-    /// so those records form a gap and are redelivered.
+    /// Restores a share-partition from its persisted state. Acquisitions are never persisted, so records that were
+    /// acquired under the previous leader look undelivered and are delivered again.
     ///
     /// # Errors
     ///
@@ -225,8 +227,8 @@ impl SharePartition {
         if self.ranges.is_empty() { 0 } else { self.next - self.start }
     }
 
-    /// Advances the start offset to a new log start offset. Earlier records count as complete, even if a member holds
-    /// them.
+    /// Advances the share-partition's start offset to a new log start offset. Records before that offset count as
+    /// complete, even if a member has acquired them.
     pub fn advance_to_log_start(&mut self, log_start: i64) {
         if log_start <= self.start {
             return;
@@ -238,7 +240,7 @@ impl SharePartition {
         self.advance_start_offset();
     }
 
-    /// Splits the run that contains `at`, if any, so that a run starts there.
+    /// Splits the in-flight range that contains offset `at`, if there is one, so that a new range starts at `at`.
     fn split_range_at(&mut self, at: i64) {
         let Some((_, run)) = self.ranges.range_mut(..at).next_back() else { return };
         if run.last >= at {
@@ -248,7 +250,8 @@ impl SharePartition {
         }
     }
 
-    /// Returns the runs from `first` to `last`, splitting those that cross the boundaries.
+    /// Returns the in-flight ranges between offsets `first` and `last`. A range that extends beyond either offset is
+    /// split first.
     fn ranges_within(&mut self, first: i64, last: i64) -> impl Iterator<Item = (i64, &mut InFlightRange)> {
         self.split_range_at(first);
         self.split_range_at(last + 1);

@@ -97,8 +97,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Validates a request's epoch and increments the session epoch. The final epoch only requires that the session
-    /// exists.
+    /// Validates a request's share session epoch and increments the session's epoch. A request with the final epoch
+    /// (-1) is valid as long as the session exists.
     ///
     /// # Errors
     ///
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_limited_and_one_per_member() {
+    fn session_limit_rejects_new_members_but_lets_members_replace_their_session() {
         let mut sessions = Sessions::new(2);
         let group: Arc<str> = "g".into();
         let mut open = |member: &str| code(sessions.open(&group, &member.into(), vec![topic_partition(0)], 0));

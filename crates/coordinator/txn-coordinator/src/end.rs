@@ -28,7 +28,8 @@ impl Transactions {
     ///
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or INVALID_TXN_STATE.
     pub fn end(&mut self, now: Now, ticket: PendingRequestId, end: &End, effects: &mut Effects<Transactions>) {
-        // The request ends a new, still empty transaction, so it only has to wait for the previous one to complete.
+        // The producer is ending its next transaction, which is still empty, while the markers of the previous
+        // transaction are being written. Make the request wait until the previous transaction completes.
         if end.client_version >= 2
             && self.entries.get(&end.id).is_some_and(|entry| entry.is_starting_before_markers(end.producer))
         {
@@ -61,8 +62,8 @@ impl Transactions {
         TxnReply::Producer(producer)
     }
 
-    /// Responds to a retried EndTxn. A producer that was fenced at the last epoch of its ID needs a new producer ID to
-    /// continue.
+    /// Returns the response to a retried EndTxn. If the producer was fenced when its epoch was already exhausted, it is
+    /// given a new producer ID so that it can continue.
     fn respond_to_retry(&mut self, end: &End, effects: &mut Effects<Transactions>) -> TxnReply {
         let entry = &self.entries[&end.id];
         if entry.producer.1 < ProducerEpoch(i16::MAX) || entry.next_id != ProducerId::NONE {
@@ -120,8 +121,8 @@ impl Transactions {
         }
     }
 
-    /// Handles the result of writing the markers of `transaction`. `written` are the partitions that succeeded; those in
-    /// `failed` are retried.
+    /// Handles the result of writing the markers of `transaction`. `written` holds the partitions whose marker was
+    /// written. `failed` holds the partitions whose marker write failed and will be retried.
     pub fn on_markers_written(
         &mut self,
         now: Now,
@@ -199,7 +200,8 @@ fn check(entry: &Entry, producer: Transaction, outcome: TransactionOutcome) -> R
     let is_repeated = epoch == entry.last_epoch && (known_id == id || got_another);
     match entry.state {
         State::Ongoing if is_current => Ok(EndTxnValidation::EndsTransaction),
-        // Clients abort a transaction that never started in order to fence requests that may still be in flight.
+        // Aborting a transaction that never started is allowed. Clients do so to bump the epoch, which fences their own
+        // requests that may still be in flight.
         State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => match outcome {
             TransactionOutcome::Abort => Ok(EndTxnValidation::EndsTransaction),
             TransactionOutcome::Commit => Err(invalid_state(entry, outcome)),
@@ -207,8 +209,8 @@ fn check(entry: &Entry, producer: Transaction, outcome: TransactionOutcome) -> R
         _ if !is_repeated => Err(fenced(entry, producer)),
         state => match state.outcome() {
             Some(ended) if ended == outcome => Ok(EndTxnValidation::Retry),
-            // The transaction timed out before the commit. Applications can recover from being fenced, but not from
-            // other errors.
+            // The transaction timed out and was aborted before the commit arrived. Return PRODUCER_FENCED, because
+            // applications can recover from that error but not from the alternatives.
             Some(TransactionOutcome::Abort) | None => Err(fenced(entry, producer)),
             Some(TransactionOutcome::Commit) => Err(invalid_state(entry, outcome)),
         },

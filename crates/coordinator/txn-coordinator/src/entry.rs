@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Monotonic, ProducerEpoch, ProducerId, Timestamp};
 
-/// The last usable epoch. From here on, a producer gets a new ID for its next transaction, so that one epoch always
-/// remains for fencing.
+/// The highest epoch that a producer may write with. A producer that reaches it gets a new producer ID for its next
+/// transaction, so that one higher epoch always remains for fencing.
 const MAX_USABLE_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// The transaction state of a transactional ID.
@@ -88,7 +88,8 @@ pub struct Entry {
     pub producer: Transaction,
     /// The producer ID of the last transaction.
     pub previous_id: ProducerId,
-    /// The producer ID to use after the ending transaction, if the current ID's epochs are exhausted.
+    /// The producer ID to switch to once the transaction that is now ending has completed. Set only if the epochs of
+    /// the current producer ID are exhausted.
     pub next_id: ProducerId,
     /// The transaction timeout in ms.
     pub timeout_ms: i32,
@@ -102,8 +103,8 @@ pub struct Entry {
     pub started_at: Timestamp,
     /// The `transaction.version` that the client used in its last transaction.
     pub client_version: i16,
-    /// The epoch before the last bump, which a client that missed the response still has. `NONE` if no client can have
-    /// it. Not persisted.
+    /// The producer epoch before the last bump, kept to recognize a retry from a client that missed the response.
+    /// `NONE` if no client may retry with the old epoch. Not persisted.
     pub(crate) last_epoch: ProducerEpoch,
     /// The partitions whose marker write is not yet acknowledged.
     pub(crate) pending_markers: Partitions,
@@ -161,7 +162,8 @@ impl Entry {
         Some(entry)
     }
 
-    /// Derives from the persisted state the epoch that the client had before its transaction ended.
+    /// Returns the epoch that the client had before the end of its last transaction bumped it, or `NONE` if there was
+    /// no bump. The result is derived from the persisted state alone.
     fn epoch_before_end(&self) -> ProducerEpoch {
         let (id, epoch) = self.producer;
         match self.state.outcome() {
@@ -171,7 +173,8 @@ impl Entry {
         }
     }
 
-    /// Returns the log record in `version`. Version 0 has no tagged fields, so they keep their defaults.
+    /// Returns the log record value in the format `version`. Version 0 has no tagged fields, so those fields are left
+    /// at their defaults.
     pub(crate) fn to_record(&self, version: i16) -> TransactionLogValue<'static> {
         let partitions = self.partitions.iter().map(|(topic, partitions)| PartitionsSchema {
             topic: Cow::Owned(topic.to_string()),
@@ -209,7 +212,8 @@ impl Entry {
         is_epoch_exhausted(self.producer.1)
     }
 
-    /// Returns the producer ID and epoch that the client uses now, or after the ending transaction.
+    /// Returns the producer ID and epoch for the client's next request. If a transaction is ending, these are the
+    /// values that apply after it completes.
     pub(crate) fn next_producer(&self) -> Transaction {
         if self.next_id == ProducerId::NONE { self.producer } else { (self.next_id, ProducerEpoch(0)) }
     }

@@ -8,7 +8,8 @@ use types::{ApiError, ErrorCode, ProducerEpoch, Timestamp};
 
 /// The producer ID and epoch that InitProducerId returns.
 enum ProducerIdAction {
-    /// The current ones, because the client missed the previous response.
+    /// Return the current producer ID and epoch unchanged, because the client missed the previous response and is
+    /// retrying.
     KeepCurrent,
     /// The same producer ID with a bumped epoch.
     Epoch,
@@ -97,11 +98,11 @@ impl Transactions {
     }
 }
 
-/// Determines the producer ID and epoch to return to the requester.
+/// Determines which producer ID and epoch to return to the client that sent InitProducerId.
 ///
 /// # Errors
 ///
-/// Returns PRODUCER_FENCED if another producer has replaced it.
+/// Returns PRODUCER_FENCED if another producer has replaced that client.
 fn next(entry: &Entry, known: Option<Transaction>) -> Result<ProducerIdAction, ApiError> {
     let (id, epoch) = entry.producer;
     let action = if entry.is_epoch_exhausted() { ProducerIdAction::Id } else { ProducerIdAction::Epoch };

@@ -81,7 +81,8 @@ pub enum TxnReply {
 /// Identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A deadline of this transactional ID.
+    /// A deadline of the given transactional ID: its transaction timeout, a marker retry or the timeout of a waiting
+    /// request.
     Id(TransactionalId),
     /// The periodic check for expired transactional IDs.
     Expiry,
@@ -103,7 +104,7 @@ pub struct Markers {
     pub partitions: Partitions,
 }
 
-/// Event counters since they were last taken.
+/// Counts of transaction outcomes since the last call to `take_counters`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TxnCounters {
     /// Transactions committed.
@@ -158,8 +159,9 @@ impl Transactions {
     /// Updates a transactional ID's entry and appends its record. Returns the entry's producer ID and epoch.
     fn store_entry(&mut self, id: &TransactionalId, entry: Entry, effects: &mut Effects<Transactions>) -> Transaction {
         let producer = entry.producer;
-        // A transaction that uses the KIP-890 protocol keeps version 1 after a downgrade. Version 0 would lose the next
-        // producer ID, and the fact that the epoch was bumped.
+        // Keep writing record version 1 for a transaction that uses the KIP-890 protocol, even after
+        // `transaction.version` is downgraded. Record version 0 can store neither the next producer ID nor the fact
+        // that the epoch was bumped.
         let version = i16::from(self.version >= 1 || entry.bumps_epoch_on_end() || entry.next_id != ProducerId::NONE);
         let record = Record { id: TransactionalId::clone(id), value: Some(entry.to_record(version)), version };
         self.entries.insert(TransactionalId::clone(id), entry);
@@ -190,7 +192,8 @@ impl Transactions {
             entry.retry_markers_at = None;
             entry.markers(id).into_iter().for_each(|markers| effects.after_commit(markers));
         }
-        // Only the earliest deadline had a timer, so schedule the next one.
+        // A timer was set only for the earliest of this transactional ID's deadlines, so schedule one for the next
+        // deadline.
         let again = entry.waiting_requests.iter().map(|waiting| waiting.deadline).chain(entry.retry_markers_at).min();
         again.into_iter().for_each(|at| effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), at));
         self.schedule_timeout(now, id, effects);
@@ -205,7 +208,8 @@ impl StateMachine for Transactions {
 
     fn apply(&mut self, record: &Record, _: RecordOrigin) {
         match &record.value {
-            // An entry with a state unknown to this version cannot be served, so the ID is treated as new.
+            // If the record has a transaction state that this version does not know, the entry cannot be used. The
+            // transactional ID is then treated as new.
             Some(value) => match Entry::from_record(value) {
                 Some(entry) => drop(self.entries.insert(TransactionalId::clone(&record.id), entry)),
                 None => drop(self.entries.remove(&record.id)),

@@ -7,7 +7,8 @@ use coordinator_core::{Effects, Now, PendingRequestId, Transaction};
 use types::{ApiError, ErrorCode};
 
 impl Add {
-    /// Returns whether the request comes from a partition leader, on behalf of a produced batch.
+    /// Returns whether the request was sent by a partition leader that is handling a Produce request, rather than by
+    /// the producer itself.
     fn is_from_leader(&self) -> bool {
         self.verify_only || self.client_version >= 2
     }
@@ -52,8 +53,11 @@ impl Transactions {
         effects.reply(ticket, Ok(TxnReply::Partitions(codes)));
     }
 
-    /// Returns whether only a newer coordinator can have issued this epoch, which means that this one has been replaced
-    /// without knowing it yet. Kafka would needlessly fence the producer when a partition leader asks in this case.
+    /// Returns whether the given producer epoch is higher than any that this coordinator has issued. Only a newer
+    /// coordinator can have issued such an epoch, so this coordinator has been replaced without knowing it yet.
+    ///
+    /// Kafka lacks this check, and needlessly fences the producer if a partition leader sends the request to the old
+    /// coordinator.
     fn is_stale_coordinator(&self, id: &str, (producer_id, epoch): Transaction) -> bool {
         let known = self.entries.get(id).map(Entry::next_producer);
         known.is_some_and(|(known_id, newest)| known_id == producer_id && epoch > newest)
@@ -71,7 +75,8 @@ impl Transactions {
             let reason = format!("producer {producer_id} is not assigned to this transactional ID");
             return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
         };
-        // A producer ID's maximum epoch exists only to fence the previous epoch. No producer writes with it.
+        // While a transaction is ending, reject even a matching epoch. That epoch can be the producer ID's maximum,
+        // which exists only to fence the previous epoch and which no producer may write with.
         if entry.producer.1 != epoch || entry.state.is_prepared() {
             let reason = format!("the current epoch of producer {producer_id} is {}, not {epoch}", entry.producer.1);
             return Err(ApiError::new(ErrorCode::ProducerFenced, reason));

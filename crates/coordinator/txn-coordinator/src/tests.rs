@@ -13,8 +13,8 @@ pub(super) fn producer(id: i64, epoch: i16) -> Transaction {
     (ProducerId(id), ProducerEpoch(epoch))
 }
 
-/// Test fixture: a shard with an in-memory log that commits immediately. Markers are written only when the test says
-/// so.
+/// Test fixture: a shard with an in-memory log that commits immediately. Transaction markers stay pending until the
+/// test explicitly acknowledges them.
 pub(super) struct TxnFixture {
     pub(super) shard: Shard<Transactions>,
     pub(super) now: Now,
@@ -191,7 +191,7 @@ fn partitions(all: &[(&str, i32)]) -> Partitions {
 }
 
 #[test]
-fn each_end_bumps_the_epoch_and_writes_markers() {
+fn each_end_txn_bumps_the_producer_epoch_in_its_markers() {
     let mut world = TxnFixture::new(2);
     assert_eq!(world.init("tx", None), Ok(producer(1, 0)));
     for (epoch, outcome) in [(0, TransactionOutcome::Commit), (1, TransactionOutcome::Abort)] {
@@ -252,9 +252,10 @@ fn old_client_keeps_its_epoch_across_transactions() {
     assert_eq!(world.end(txn, TransactionOutcome::Commit, 0), Err(ErrorCode::InvalidTxnState));
 }
 
-/// Kafka rejects such requests, and clients retry after up to 100 ms.
+/// Requests that arrive while markers are being written wait for the markers. Kafka instead rejects them with
+/// CONCURRENT_TRANSACTIONS, and clients retry after up to 100 ms.
 #[test]
-fn requests_wait_for_pending_markers() {
+fn requests_wait_until_markers_of_previous_transaction_are_written() {
     let mut world = TxnFixture::new(2);
     let first = world.init("tx", None).unwrap();
     world.add(first, &[("t", 0)]).unwrap();
@@ -269,9 +270,10 @@ fn requests_wait_for_pending_markers() {
     assert_eq!(world.error_codes(early), Err(ErrorCode::ConcurrentTransactions), "the wait should time out");
 }
 
-/// A client that aborts before sending anything ends a transaction that the coordinator does not know about.
+/// If a client aborts a transaction before sending anything in it, the coordinator receives an EndTxn for a transaction
+/// that it has never seen.
 #[test]
-fn abort_right_after_commit_waits_and_does_not_fence() {
+fn abort_sent_while_previous_commit_is_completing_waits_instead_of_being_fenced() {
     for used_up in [false, true] {
         let mut world = TxnFixture::new(2);
         let mut txn = world.init("tx", None).unwrap();
@@ -317,10 +319,10 @@ fn new_producer_aborts_open_transaction() {
     assert_eq!(world.init("tx", Some(old)), Err(ErrorCode::ProducerFenced));
 }
 
-/// Kafka 4.4.0 responds to the commit with the fatal INVALID_TXN_STATE. Later versions behave as tested here
-/// (KAFKA-20785).
+/// When a producer commits a transaction that has timed out, Kafka 4.4.0 returns the fatal INVALID_TXN_STATE error.
+/// Later Kafka versions let the producer recover, which is the behavior tested here (KAFKA-20785).
 #[test]
-fn timed_out_transaction_is_aborted_and_producer_recovers() {
+fn producer_can_recover_after_its_transaction_times_out() {
     for reloads in [false, true] {
         let mut world = TxnFixture::new(2);
         let txn = world.init("tx", None).unwrap();
@@ -351,8 +353,8 @@ fn timed_out_transaction_is_aborted_and_producer_recovers() {
     }
 }
 
-/// Regression test: the transaction stayed open and blocked all `read_committed` consumers for as long as the clock had
-/// been set back.
+/// Regression test: after the wall clock was set back, a transaction's timeout was delayed by the size of the clock
+/// jump. The open transaction blocked all `read_committed` consumers in the meantime.
 #[test]
 fn transaction_times_out_after_clock_is_set_back() {
     for reloads in [false, true] {
@@ -411,7 +413,8 @@ fn epoch_exhaustion_assigns_new_producer_id() {
     world.add(producer(2, 0), &[("t", 0)]).unwrap();
 }
 
-/// A coordinator that has been replaced without knowing it must not fence producers.
+/// A coordinator that has been replaced, but does not know it yet, must not fence producers whose epoch was issued by
+/// the new coordinator.
 #[test]
 fn epoch_from_newer_coordinator_returns_not_coordinator() {
     let mut world = TxnFixture::new(2);
@@ -423,7 +426,7 @@ fn epoch_from_newer_coordinator_returns_not_coordinator() {
 }
 
 #[test]
-fn producer_fenced_at_last_epoch_gets_new_id() {
+fn producer_fenced_at_maximum_epoch_gets_new_producer_id() {
     let mut world = TxnFixture::new(2);
     let mut txn = world.init("tx", None).unwrap();
     while txn.1.0 < i16::MAX - 1 {

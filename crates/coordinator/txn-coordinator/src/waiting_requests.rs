@@ -1,16 +1,18 @@
-//! Requests that arrive while the previous transaction's markers are being written. Kafka rejects them and clients
-//! retry after 20 to 100 ms. Here they wait for the few ms that the markers take.
+//! Holds requests that arrive while the previous transaction's markers are being written. Kafka rejects such requests,
+//! and clients retry after 20 to 100 ms. Thalweg instead makes them wait until the markers are written, which takes a
+//! few milliseconds.
 
 use crate::{Timer, TransactionalId, Transactions, TxnReply};
 use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionOutcome};
 use types::{ApiError, ErrorCode, Monotonic, ProducerId};
 
-/// Maximum wait time in ms. A partition may have no leader for a while.
+/// Maximum time in ms that a request waits for transaction markers to be written. The limit is needed because markers
+/// cannot be written while a partition has no leader.
 const WAIT_MS_MAX: i64 = 1_000;
 /// Maximum number of waiting requests per transactional ID. Further requests are rejected immediately.
 const MAX_WAITING_REQUESTS: usize = 32;
 
-/// A request that waits.
+/// A request that is waiting for the previous transaction's markers to be written.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingTxnRequest {
     pub(crate) request_id: PendingRequestId,
@@ -18,7 +20,7 @@ pub(crate) struct WaitingTxnRequest {
     request: Request,
 }
 
-/// A request that may wait.
+/// The types of request that can wait for the previous transaction's markers to be written.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
     Init(Init),

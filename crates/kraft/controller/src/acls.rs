@@ -170,7 +170,7 @@ mod tests {
 
     /// Observed in Kafka 4.4.0: host ranges require `metadata.version` 4.4-IV1, and any other host string is accepted.
     #[test]
-    fn kafka_4_4_0_host_ranges_require_metadata_version() {
+    fn acl_host_ranges_require_metadata_version_4_4_iv1() {
         let settings = Settings {
             node_id: types::NodeId(1),
             cluster_id: "c".to_owned(),

@@ -80,8 +80,8 @@ impl Controller {
         if partition.leader != leader || !has_leader || !followers.iter().all(is_replica) {
             return Err(ErrorCode::InvalidRequest);
         }
-        // A re-created replica may join only once the metadata has its log directory, which its broker relies on at
-        // startup.
+        // A replica that was re-created may join the ISR only once its log directory is recorded in the metadata,
+        // because its broker relies on that record at startup.
         let is_eligible = |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
         if !followers.iter().all(|(node, epoch)| self.image.is_isr_eligible(*node, *epoch) && is_eligible(*node)) {
             return Err(ErrorCode::IneligibleReplica);
@@ -98,8 +98,9 @@ impl Controller {
     }
 }
 
-/// Validates the leader and partition epochs. A leader with older epochs will catch up from the metadata. A leader with
-/// newer epochs must find the newer controller that issued them.
+/// Validates the leader epoch and partition epoch in an AlterPartition request. If they are older than the
+/// controller's, the request is rejected and the leader will catch up from the metadata log. If they are newer, a newer
+/// controller has issued them, and the leader must send the request to that controller.
 fn check_epochs(partition: &PartitionRegistration, requested: &PartitionData) -> Result<(), ErrorCode> {
     use std::cmp::Ordering::{Equal, Greater, Less};
     match (

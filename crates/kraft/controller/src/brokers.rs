@@ -33,15 +33,16 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ApiError, BrokerEpoch, ErrorCode, Monotonic, NodeId, Offset, Uuid};
 
-/// Number of heartbeats that a broker may miss, whatever its interval. Apache Kafka brokers send one every 2 s, and
-/// Thalweg's session timeout is shorter than Kafka's.
+/// Number of consecutive heartbeats that a broker may miss before its session expires, regardless of its heartbeat
+/// interval. This accommodates Apache Kafka brokers, which send a heartbeat only every 2 s although Thalweg's session
+/// timeout is shorter than Kafka's.
 const MAX_MISSED_HEARTBEATS: i64 = 4;
-/// Upper bound on the estimated heartbeat interval, equal to Kafka's default. A longer gap is not treated as a regular
-/// interval.
+/// Upper bound on a broker's estimated heartbeat interval, equal to Kafka's default interval. A longer gap between two
+/// heartbeats is not taken as the broker's regular interval.
 const HEARTBEAT_INTERVAL_MAX_MS: i64 = 2_000;
 
-/// Returns the response to a heartbeat that changes no metadata: that of an unfenced broker that has nothing to report.
-/// Returns `None` if [`Controller::heartbeat`] has to decide.
+/// Returns the response to a routine heartbeat: one from an unfenced broker that has nothing to report, so that no
+/// metadata changes. Returns `None` for any other heartbeat, which must be handled by [`Controller::heartbeat`].
 #[must_use]
 pub fn no_op_heartbeat_response(
     image: &MetadataImage,
@@ -85,14 +86,16 @@ impl Controller {
                 if known.record.incarnation_id == request.incarnation_id
                     && known.record.log_dirs == request.log_dirs =>
             {
-                // The response to an earlier request was lost.
+                // The same broker incarnation is registering again because the response to its earlier request was
+                // lost. Return its existing epoch.
                 let broker_epoch = known.epoch().0;
                 return Ok(ControllerResult::response_only(BrokerRegistrationResponse {
                     broker_epoch,
                     ..Default::default()
                 }));
             }
-            // A fenced broker's session is ignored: the broker has shut down or is known to be gone.
+            // Only the live session of an unfenced broker blocks a new registration. A fenced broker has shut down or
+            // is known to be gone.
             Some(known) if !known.is_fenced() && self.sessions.get(&node).is_some_and(|until| *until > now) => {
                 let reason = format!("broker {node} is already registered, and its session has not expired");
                 return Err(ApiError::new(ErrorCode::DuplicateBrokerRegistration, reason));
@@ -142,16 +145,18 @@ impl Controller {
         self.image.brokers().all(|broker| broker.node() == node)
     }
 
-    /// Returns the records that remove leadership from a broker's previous incarnation. After an unclean shutdown the
-    /// broker may have lost the tail of its logs, so it is also removed from the eligible leader replicas (KIP-966).
-    /// The only broker in a cluster keeps its state, because no other can take over.
+    /// Returns the records that remove leadership from a broker's previous incarnation.
+    ///
+    /// After an unclean shutdown, the broker may have lost the tail of its logs, so it is also removed from the
+    /// eligible leader replicas (KIP-966). If the broker is the only one in the cluster, no records are returned,
+    /// because no other broker could take over its partitions.
     fn fence_old_incarnation(&self, request: &BrokerRegistrationRequest<'_>) -> Vec<VersionedRecord> {
         let node = NodeId(request.broker_id);
         if self.is_only_broker(node) {
             return Vec::new();
         }
-        // An unregistered ID may still be listed as an eligible leader replica, but the contents of its new disk are
-        // unknown.
+        // Treat a broker ID without a previous registration as having had an unclean shutdown. The ID may still be
+        // listed as an eligible leader replica, but the contents of the new broker's disk are unknown.
         let Some(known) = self.image.broker(node) else { return self.handle_offline_brokers(&[node], &[node]) };
         let lossy = if known.epoch().0 == request.previous_broker_epoch { vec![] } else { vec![node] };
         if known.is_fenced() && lossy.is_empty() {
@@ -200,13 +205,15 @@ impl Controller {
         }
     }
 
-    /// Handles BrokerHeartbeat. Renews the session, and unfences the broker once it has replayed its own registration;
-    /// before that, it hosts none of its partitions. A broker that requests fencing loses its leaderships. So do
-    /// replicas in log directories that it reports as offline (KIP-858), until it registers with those directories
-    /// again.
+    /// Handles BrokerHeartbeat and renews the broker's session. In addition:
     ///
-    /// A broker that requests shutdown first hands over its partitions, and keeps serving until all other brokers know
-    /// the new leaders.
+    /// - A fenced broker is unfenced once it has replayed its own registration record. Until then, it hosts none of its
+    ///   partitions.
+    /// - A broker that requests fencing loses leadership of all its partitions.
+    /// - Replicas in log directories that the broker reports as offline (KIP-858) cannot lead until the broker
+    ///   registers with those directories again.
+    /// - A broker that requests shutdown first hands over its partitions, and keeps serving until all other brokers
+    ///   know the new leaders.
     ///
     /// # Errors
     ///
@@ -222,7 +229,8 @@ impl Controller {
         self.renew_session(node, now);
         self.metadata_offsets.insert(node, request.current_metadata_offset);
         let was_fenced = self.image.broker(node).is_some_and(BrokerRegistration::is_fenced);
-        // The epoch is the offset of the registration.
+        // A broker's epoch is the offset of its registration record, so this checks whether the broker has replayed its
+        // own registration.
         let is_caught_up = request.current_metadata_offset >= epoch.0;
         let hands_over = request.want_shut_down && !was_fenced && !self.is_shutdown_complete(node);
         let wants_inactive = request.want_fence || request.want_shut_down;
@@ -241,20 +249,21 @@ impl Controller {
         Ok(ControllerResult { records, response })
     }
 
-    /// Extends a broker's session by a heartbeat that arrived at `received`. Changes no metadata.
+    /// Extends a broker's session for a heartbeat that arrived at time `received`. Does not change any metadata.
     pub fn extend_session(&mut self, received: Monotonic, request: &BrokerHeartbeatRequest) {
         let node = NodeId(request.broker_id);
         if self.check_broker(node, BrokerEpoch(request.broker_epoch)).is_ok() {
             let before = self.sessions.get(&node).copied().unwrap_or(received);
             self.renew_session(node, received);
-            // A heartbeat that arrived before this controller took over must not shorten the session.
+            // Keep the later of the two deadlines. A heartbeat that arrived before this controller became active must
+            // not shorten the session.
             self.sessions.entry(node).and_modify(|until| *until = before.max(*until));
             self.metadata_offsets.insert(node, request.current_metadata_offset);
         }
     }
 
-    /// Renews a broker's session. The heartbeat interval is estimated as the shorter of the last two gaps, so that one
-    /// late heartbeat does not lengthen the session.
+    /// Renews a broker's session. The session length depends on the broker's heartbeat interval, which is estimated as
+    /// the shorter of the last two gaps between heartbeats. One late heartbeat therefore does not lengthen the session.
     fn renew_session(&mut self, node: NodeId, now: Monotonic) {
         let [earlier, last] = self.heartbeat_times.get(&node).copied().unwrap_or([now; 2]);
         self.heartbeat_times.insert(node, [last, now]);
@@ -272,7 +281,8 @@ impl Controller {
             return true;
         }
         let is_leaving = self.image.broker(node).is_some_and(BrokerRegistration::is_shutting_down);
-        // A controller that took over in the meantime does not know the handover offset and lets the broker shut down.
+        // If the active controller changed during the controlled shutdown, the new controller does not know the offset
+        // of the leader changes. It uses offset 0, which lets the broker shut down.
         let shutdown_offset = self.shutdown_offsets.get(&node).copied().unwrap_or(Offset::ZERO);
         let has_read = |other: &BrokerRegistration| {
             self.metadata_offsets.get(&other.node()).is_some_and(|offset| *offset >= shutdown_offset.0)
@@ -298,8 +308,8 @@ impl Controller {
         records
     }
 
-    /// Returns the records that unfence a broker, update its offline and cordoned log directories, and elect it where
-    /// it can lead.
+    /// Returns the records that unfence a broker, update its offline and cordoned log directories, and elect it as
+    /// leader of the partitions that need a leader and that it can lead.
     fn unfence_and_update_dirs(
         &self,
         node: NodeId,
@@ -336,8 +346,8 @@ impl Controller {
             };
             records.push((record.into(), self.version().registration_change_version()));
         }
-        // Run this even without a newly failed directory: a replica may have been assigned to one that was already
-        // offline.
+        // Reevaluate the broker's partitions even if no directory has newly failed, because a replica may have been
+        // assigned to a directory that was already offline.
         if was_fenced || !offline.is_empty() {
             records.extend(self.reevaluate_partitions(node, |partition| {
                 let directory = partition.directory_of(node);
@@ -357,13 +367,13 @@ impl Controller {
         records
     }
 
-    /// Starts broker sessions when this controller becomes active. It has received no heartbeats yet, so each broker
-    /// gets a full session. The exception is `local_node`, the broker in this process, whose previous incarnation must have
-    /// ended.
+    /// Starts the broker sessions when this controller becomes active. The controller has received no heartbeats yet,
+    /// so each broker gets a full session timeout. The exception is `local_node`, the broker that runs in this process,
+    /// because its previous incarnation must have ended.
     ///
-    /// `predecessor` is the previous active controller's node and the time when the quorum last heard from it. The
-    /// session of that node's broker starts at that time. Otherwise the election time would be added to the time needed
-    /// to detect an unresponsive host.
+    /// `predecessor` is the node of the previous active controller and the time when the quorum last heard from it. The
+    /// session of the broker on that node starts at that time rather than now. Otherwise, detecting that the node is
+    /// unresponsive would take the duration of the controller election plus a full session timeout.
     pub fn start_sessions(&mut self, now: Monotonic, local_node: NodeId, predecessor: Option<(NodeId, Monotonic)>) {
         let started_at =
             |node| predecessor.filter(|(last, _)| *last == node).map_or(now, |(_, last_contact)| last_contact);
@@ -375,8 +385,9 @@ impl Controller {
         self.shutdown_offsets.clear();
     }
 
-    /// Returns the records that fence the brokers whose session has expired, and those that have `exited` in the given
-    /// epoch. `local_node` is the broker in this controller's process, which needs no session.
+    /// Returns the records that fence brokers whose session has expired or whose process has exited. `exited` maps each
+    /// exited broker to the broker epoch that it had. `local_node` is the broker in this controller's process, whose
+    /// session never expires.
     #[must_use]
     pub fn fence_expired(
         &self,
@@ -394,7 +405,8 @@ impl Controller {
         }
         let nodes: Vec<NodeId> = offline.iter().map(|broker| broker.node()).collect();
         let fencing = offline.into_iter().map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1));
-        // Remove them together. Otherwise each would still see the others in the ISR.
+        // Remove all of these brokers from the ISRs in one step. If they were handled one at a time, the change for
+        // each broker would still list the remaining ones as in sync.
         fencing.chain(self.handle_offline_brokers(&nodes, &[])).collect()
     }
 
@@ -432,8 +444,8 @@ impl Controller {
         (record.into(), self.version().registration_change_version())
     }
 
-    /// Returns the partition changes for a broker that is unfenced or whose log directories changed. `is_online` returns
-    /// whether its replica of a partition is now online.
+    /// Returns the partition changes for a broker that has just been unfenced or whose log directories have changed.
+    /// `is_online` is called for each partition and returns whether the broker's replica is now online.
     fn reevaluate_partitions(
         &self,
         node: NodeId,

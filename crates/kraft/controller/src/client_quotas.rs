@@ -113,7 +113,8 @@ fn entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, ApiError> {
         Some(_) if entity.len() > 1 => {
             invalid("Invalid quota entity combination, IP entity should not be combined with User or ClientId")
         }
-        // Kafka accepts resolvable host names but later compares them with addresses, so such a quota never applies.
+        // Reject host names. Kafka accepts any host name that resolves, but then compares it with client IP addresses,
+        // so such a quota never applies.
         Some(Some(ip)) if ip.parse::<IpAddr>().is_err() => invalid(format!("{ip} is not a valid IP address.")),
         _ => Ok(entity),
     }

@@ -37,8 +37,8 @@ type Values = BTreeMap<String, String>;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// Configs that Kafka can change dynamically but Thalweg reads only at startup. They are rejected, because accepting
-/// one would imply that it took effect.
+/// Configs that Kafka can change dynamically but that Thalweg reads only at startup. Dynamic changes to them are
+/// rejected, because accepting a change would wrongly imply that it had taken effect.
 const STARTUP_ONLY_CONFIGS: [&str; 4] =
     ["config.providers", "listeners", "listener.security.protocol.map", "principal.builder.class"];
 
@@ -279,7 +279,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Checks group configs whose broker-level constraints are not a min/max pair.
+    /// Checks the group configs that a broker config restricts in some way other than a minimum and a maximum. For
+    /// example, `streams.assignor.name` must be listed in `group.streams.assignors`.
     fn check_group_constraints(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let node = |name: &str| self.node_config(name).unwrap_or_default();
         match key {
@@ -344,9 +345,10 @@ impl Controller {
         endpoints.map(|endpoint| endpoint.name.to_string()).chain(controllers.map(str::to_owned)).collect()
     }
 
-    /// Returns the record that clears eligible leader replicas when `min.insync.replicas` changes. Replicas are
-    /// eligible because they left the ISR while it was too small to commit anything, which no longer holds under a
-    /// different minimum (KIP-966).
+    /// Returns the record that clears the eligible leader replicas when `min.insync.replicas` changes (KIP-966).
+    ///
+    /// A replica is eligible to lead because it left the ISR while the ISR was too small to commit any records. That
+    /// guarantee no longer holds once the minimum changes.
     fn clear_elr_record(&self, kind: i8, name: &str, key: &str) -> Option<VersionedRecord> {
         let is_bound = key == MIN_ISR && matches!(kind, resource_type::TOPIC | resource_type::BROKER);
         let topic_name = Cow::Owned(if kind == resource_type::TOPIC { name.to_owned() } else { String::new() });
@@ -378,7 +380,8 @@ impl Controller {
         records
     }
 
-    /// Appends the records that change the current values to `changed`, or returns the error that prevents the change.
+    /// Appends to `records` the config records that turn a resource's current configs into `changed`. Returns an error
+    /// if the change is not allowed.
     fn push_config_records(
         &self,
         kind: i8,
@@ -422,7 +425,8 @@ fn check_client_metrics(name: &str, values: &Values) -> Result<(), ApiError> {
     for (key, value) in values {
         let row = client_metrics_row(key);
         let row = row.ok_or_else(|| invalid(format!("Unknown client metrics configuration: {key}")))?;
-        // Kafka returns a different error code for a value of the wrong type.
+        // As in Kafka, a value of the wrong type gets INVALID_CONFIG, while any other invalid value gets
+        // INVALID_REQUEST.
         let is_of_type = row.config_type != ConfigType::Int || value.trim().parse::<i32>().is_ok();
         let code = if is_of_type { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
         row.check(value).map_err(|reason| ApiError::new(code, reason))?;

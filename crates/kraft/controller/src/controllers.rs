@@ -47,7 +47,8 @@ impl Controller {
         Ok(ControllerResult { records: vec![(record.into(), 0)], response: UnregisterControllerResponse::default() })
     }
 
-    /// Returns the controller registration records that the log would be missing at `metadata.version` `version`.
+    /// Returns the controller registration records that are not in the log yet and that `metadata.version` `version`
+    /// supports.
     pub(crate) fn missing_registration_records(&self, version: MetadataVersion) -> Vec<VersionedRecord> {
         let registered = self.controllers.iter().filter(|_| version.has_controller_registration());
         let missing = registered.filter(|(node, record)| self.image.controller(**node) != Some(record));

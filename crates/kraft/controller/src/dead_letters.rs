@@ -1,7 +1,8 @@
-//! Records who configured the dead-letter topic of a share group (KIP-1191).
+//! Records which user configured the dead-letter topic of a share group (KIP-1191).
 //!
-//! Brokers write dead letters long after the request that configured them. They authorize each write as that user, who
-//! could otherwise use the broker to write to any dead-letter topic and to copy records of any topic.
+//! Brokers write dead letters long after the request that configured the topic, and they authorize each write as the
+//! recorded user. Without that check, a user could make the broker write to any dead-letter topic and copy the records
+//! of any topic into it.
 
 use crate::{Controller, ControllerRequestContext};
 use metadata::MetadataImage;
@@ -12,7 +13,8 @@ use std::net::IpAddr;
 pub const DLQ_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 /// The prefix of the group configs for dead letters.
 pub(crate) const PREFIX: &str = "errors.deadletterqueue.";
-/// The group config that stores the author as `principal@host`. Clients can neither set nor describe it.
+/// The group config that stores, as `principal@host`, the user who last changed the group's dead-letter configs.
+/// Clients can neither set nor describe this config.
 pub(crate) const DLQ_AUTHOR_CONFIG: &str = "thalweg.deadletterqueue.author";
 const GROUP: i8 = 32;
 
@@ -26,7 +28,8 @@ pub struct DeadLetterAuthor {
 }
 
 impl DeadLetterAuthor {
-    /// Returns the author for a group, or `None` if it was configured without an authorizer or by Apache Kafka.
+    /// Returns the user who last changed the group's dead-letter configs. Returns `None` if they were changed in a
+    /// cluster without an authorizer, or by Apache Kafka.
     #[must_use]
     pub fn for_group(image: &MetadataImage, group: &str) -> Option<DeadLetterAuthor> {
         let (_, stored) = image.configs(GROUP, group).find(|(key, _)| *key == DLQ_AUTHOR_CONFIG)?;

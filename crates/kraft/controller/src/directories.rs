@@ -7,10 +7,12 @@ use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use types::{ApiError, BrokerEpoch, ErrorCode, NodeId, Uuid};
 
-/// Assigns a log directory from `choose` to each new, unassigned replica of `node` in `records`.
+/// For each new partition in `records`, assigns a log directory to the replica on `node` if that replica has none yet.
+/// `choose` supplies the directory.
 ///
-/// In KIP-858 the broker reports the directory after creating the replica. A broker in the controller's process can
-/// choose it immediately, so a restart never has to guess the location of an unreported replica.
+/// In KIP-858, the broker reports the directory only after creating the replica. A broker that runs in the controller's
+/// process can choose the directory up front. After a restart, that broker therefore never has to guess where an
+/// unreported replica is stored.
 pub fn assign_replica_dirs(records: &mut [VersionedRecord], node: NodeId, mut choose: impl FnMut() -> Option<Uuid>) {
     for (record, _) in records {
         let MetadataRecord::Partition(partition) = record else { continue };

@@ -5,7 +5,8 @@ use config::{list_items, node_row};
 use types::ConfigError;
 
 impl Controller {
-    /// Validates a trimmed dynamic config value for broker `name`, or for all brokers if `name` is empty.
+    /// Validates a dynamic config value for broker `name`, or for all brokers if `name` is empty. `value` must already
+    /// have its surrounding whitespace trimmed.
     pub(crate) fn check_dynamic_config(&self, name: &str, key: &str, value: &str) -> Result<(), ConfigError> {
         let Ok(number) = value.parse::<i64>() else { return check_list_value(key, value) };
         let at_least = |least: i64| {
@@ -31,7 +32,7 @@ impl Controller {
         }
     }
 
-    /// Checks that a thread pool at most doubles or halves in one change.
+    /// Checks that one config change at most doubles or halves the size of a thread pool.
     fn check_threads(&self, name: &str, key: &str, number: i64) -> Result<(), ConfigError> {
         let dynamic =
             |resource: &str| self.image.configs(4, resource).find(|(known, _)| *known == key).map(|(_, value)| value);

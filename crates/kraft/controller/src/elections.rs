@@ -9,7 +9,7 @@ use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode, NodeId};
 
-/// Config resource types.
+/// The config resource types, as stored in the cluster metadata.
 const TOPIC_CONFIGS: i8 = 2;
 const BROKER_CONFIGS: i8 = 4;
 const PREFERRED: i8 = 0;
@@ -57,7 +57,8 @@ impl Controller {
                 for topic in self.image.topics().iter() {
                     let all = topic.partitions_from(0);
                     let elected = all.map(|(at, _)| (at, self.elect_partition(Some(topic), at, elect, &mut records)));
-                    // A request for all partitions only reports those that needed an election.
+                    // When the request asks for all partitions, the response lists only the partitions that needed an
+                    // election.
                     let is_reported = |(_, result): &(i32, Result<(), ApiError>)| !matches!(result, Err(error) if error.code == ErrorCode::ElectionNotNeeded);
                     let reported: Vec<_> = elected.filter(is_reported).collect();
                     if !reported.is_empty() {
@@ -124,7 +125,8 @@ impl Controller {
         set(TOPIC_CONFIGS, topic.name()).or_else(|| set(BROKER_CONFIGS, "")).or_else(file)
     }
 
-    /// Calls [`change`] with the topic's `min.insync.replicas`, if eligible leader replicas are enabled.
+    /// Computes a partition change by calling [`change`]. If the eligible leader replicas feature (KIP-966) is enabled,
+    /// the topic's `min.insync.replicas` is added to `spec` first.
     pub(crate) fn repartition(
         &self,
         topic: &TopicImage,
@@ -160,7 +162,9 @@ impl Controller {
         })
     }
 
-    /// Runs the elections that `select` selects and that are possible, at most [`MAX_ELECTIONS_PER_PASS`].
+    /// Runs a leader election for each partition for which `select` returns an election type, and returns the resulting
+    /// records. Elections that cannot succeed are skipped, and at most [`MAX_ELECTIONS_PER_PASS`] leaders are elected
+    /// per call.
     fn run_elections(
         &self,
         select: impl Fn(&TopicImage, &PartitionRegistration) -> Option<LeaderElectionType>,

@@ -38,7 +38,8 @@ impl Controller {
         for update in &request.feature_updates {
             let checked = self.check_update(update, version, kraft_version);
             match checked.and_then(|()| self.check_cluster_supports(update, next_version)) {
-                // An unchanged level needs no record, and `kraft.version` must not have one (KIP-853).
+                // Write no record if the level is unchanged. Also write none for `kraft.version`, which must never be
+                // stored in a feature level record (KIP-853).
                 Ok(()) if self.image.feature(&update.feature) == update.max_version_level => {}
                 Ok(()) if update.feature == KRAFT_VERSION => {}
                 Ok(()) => records.push((level_record(update), 0)),
@@ -122,8 +123,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Rejects a level that the metadata log cannot represent at `next_version`, or that a registered node does not
-    /// support.
+    /// Rejects a feature level that a registered node does not support, or that the metadata log cannot represent at
+    /// `metadata.version` `next_version`.
     fn check_cluster_supports(
         &self,
         update: &FeatureUpdateKey<'_>,

@@ -1,7 +1,8 @@
-//! Protects the topics in which brokers and services store their state from admin changes that would lose it.
+//! Protects internal topics, in which brokers and services store their state, from admin operations that would lose
+//! that state.
 //!
-//! Apache Kafka accepts all of these changes. Adding partitions moves keys to partitions that do not have their state,
-//! and retention or a wrong cleanup policy deletes state that is still in use.
+//! Adding partitions would map keys to partitions that do not hold their state. A retention limit or a wrong cleanup
+//! policy would delete state that is still in use. Apache Kafka accepts these changes, but Thalweg rejects them.
 
 use std::collections::BTreeMap;
 use types::{ApiError, ErrorCode};
@@ -11,7 +12,8 @@ type Configs = BTreeMap<String, String>;
 const COMPACTED_CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 const RETAIN_FOREVER_CONFIGS: &[(&str, &str)] =
     &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-/// Configs that an internal topic may have only with this value.
+/// Configs that have only one permitted value on an internal topic. The topic may leave such a config unset, but if it
+/// sets the config, it must use the listed value.
 const FIXED_CONFIGS: [(&str, &str); 5] = [
     ("durability", "fsync"),
     ("remote.storage.enable", "false"),
@@ -19,7 +21,8 @@ const FIXED_CONFIGS: [(&str, &str); 5] = [
     ("confluent.key.schema.validation", "false"),
     ("confluent.value.schema.validation", "false"),
 ];
-/// Lower bounds: writers need batches of the default size, and a reader must reach a tombstone before it is removed.
+/// Minimum values of configs on internal topics. `max.message.bytes` must let writers append batches of the default
+/// size. `delete.retention.ms` must give readers time to see a tombstone before compaction removes it.
 const CONFIG_LOWER_BOUNDS: [(&str, i64); 2] = [("max.message.bytes", 1 << 20), ("delete.retention.ms", 3_600_000)];
 
 /// The rules for one internal topic.
@@ -58,7 +61,8 @@ impl InternalTopic {
         TOPICS.iter().map(|topic| topic.name)
     }
 
-    /// Adds the required configs that a new topic does not set, and checks the others.
+    /// Completes the configs of a new internal topic. Adds each required config that is missing, then validates all of
+    /// the configs.
     pub(crate) fn complete(&self, configs: &mut Configs) -> Result<(), ApiError> {
         for (key, value) in self.required {
             configs.entry((*key).to_owned()).or_insert_with(|| (*value).to_owned());
@@ -66,7 +70,8 @@ impl InternalTopic {
         self.check_configs(&Configs::new(), configs)
     }
 
-    /// Checks the configs that differ between `before` and `after`. A topic created by Kafka may lack required ones.
+    /// Validates a config change on an internal topic. Only configs that differ between `before` and `after` are
+    /// checked, because a topic that was created by Kafka may already lack required configs.
     pub(crate) fn check_configs(&self, before: &Configs, after: &Configs) -> Result<(), ApiError> {
         let fixed = FIXED_CONFIGS.iter().filter(|(key, _)| after.contains_key(*key));
         let changed = self.required.iter().chain(fixed).filter(|(key, _)| before.get(*key) != after.get(*key));
@@ -85,7 +90,7 @@ impl InternalTopic {
         Ok(())
     }
 
-    /// Returns the partition count that the topic must be created with, if it has to be a particular one.
+    /// Returns the partition count that this internal topic must have, or `None` if any count is allowed.
     pub(crate) fn partition_count(&self) -> Option<i32> {
         (self.owner == Owner::Service).then_some(1)
     }

@@ -1,9 +1,9 @@
 //! The quorum controller. It reads the latest metadata, including uncommitted changes, and handles each request by
 //! producing records and a response.
 //!
-//! Request handlers read the metadata; only applying records changes it. The runtime appends a decision's records,
-//! applies them immediately, and sends the response once the quorum has committed them. This crate does no I/O and uses
-//! no clocks.
+//! Request handlers only read the metadata, which changes only when records are applied. The runtime appends the
+//! records that a handler produced, applies them immediately, and sends the response once the quorum has committed
+//! them. This crate does no I/O and uses no clocks.
 
 mod acls;
 mod alter_partition;
@@ -66,7 +66,7 @@ pub struct ControllerResult<R> {
 }
 
 impl<R> ControllerResult<R> {
-    /// Creates a decision with a response and no records.
+    /// Creates a result that has a response but no records to append.
     #[must_use]
     pub fn response_only(response: R) -> Self {
         Self { records: Vec::new(), response }
@@ -140,8 +140,8 @@ impl Controller {
         self.image.apply(record, &mut MetadataChanges::default());
     }
 
-    /// Replaces the state with a snapshot's image. Controller registrations from an earlier term as leader are
-    /// discarded, so that they cannot overwrite newer ones.
+    /// Replaces the controller's state with the image from a snapshot. Controller registrations that this node received
+    /// when it was last the active controller are discarded, so that they cannot overwrite newer registrations.
     pub fn load(&mut self, image: MetadataImage) {
         self.controllers.clear();
         self.image = image;

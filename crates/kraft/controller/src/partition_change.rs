@@ -64,7 +64,8 @@ pub(crate) fn change(
     let mut next = partition.clone();
     if let Some(isr) = &spec.isr {
         next.isr.clone_from(isr);
-        // A leader that requests an ISR change has recovered from its unclean election (KIP-704).
+        // A leader that requests an ISR change must have finished recovering from any unclean election, so reset the
+        // leader recovery state (KIP-704).
         next.leader_recovery_state = 0;
     }
     let reached: Vec<NodeId> = next.isr.iter().copied().filter(|node| !spec.offline.contains(node)).collect();
@@ -99,8 +100,9 @@ pub(crate) fn change(
 /// Value of a change record's leader field that keeps both the leader and the leader epoch.
 const NO_LEADER_CHANGE: i32 = -2;
 
-/// Completes a reassignment once all adding replicas are in sync, and drops the removing replicas. Returns whether it
-/// completed now. As in Kafka, if the replication factor decreases, all remaining replicas must be in sync.
+/// Completes a reassignment once all replicas being added are in sync, and drops the replicas being removed. As in
+/// Kafka, a reassignment that lowers the replication factor also waits until all remaining replicas are in sync.
+/// Returns whether this call completed the reassignment.
 fn end_reassignment(next: &mut PartitionRegistration) -> bool {
     let stays = |node: &NodeId, removing: &[NodeId]| !removing.contains(node);
     let awaited = if next.adding.len() < next.removing.len() { &next.replicas } else { &next.adding };
@@ -127,14 +129,15 @@ fn update_elr(
     lossy: &[NodeId],
 ) {
     let Some(min_isr) = min_isr else {
-        // The feature is disabled. Entries left from when it was enabled are still needed while the ISR is empty.
+        // The eligible leader replicas (ELR) feature is disabled. Keep any ELR entries from when it was enabled as long
+        // as the ISR is empty, because they are still needed to elect a leader.
         if !next.isr.is_empty() {
             next.elr.clear();
             next.last_known_elr.clear();
         }
         return;
     };
-    // The minimum is capped at the number of replicas.
+    // The effective `min.insync.replicas` is capped at the partition's number of replicas.
     if next.isr.len() >= min_isr.min(next.replicas.len()) {
         next.elr.clear();
         return;
@@ -164,7 +167,8 @@ fn elect(next: &mut PartitionRegistration, election: LeaderElectionType, can_lea
         next.last_known_elr.clear();
         return;
     }
-    // Committed records may have been lost. The last known leader probably has the most of them.
+    // No replica that can lead is known to have all committed records. If both the ISR and the ELR are empty, prefer
+    // the last known leader, which probably has the most records.
     let has_none = next.isr.is_empty() && next.elr.is_empty();
     let last = next.last_known_elr.first().copied().filter(|node| has_none && can_lead(*node));
     let any = || next.replicas.iter().copied().find(|node| election == LeaderElectionType::Unclean && can_lead(*node));
@@ -227,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn isr_shrink_keeps_leader_epoch_and_new_leader_bumps_it() {
+    fn leader_epoch_is_bumped_by_leader_change_but_not_by_isr_shrink() {
         let before = partition(&[3, 1, 2], &[1, 2, 3], 1);
         let spec = |node| PartitionChangeSpec { offline: nodes(&[node]), ..PartitionChangeSpec::default() };
         let (next, record) = change(&before, spec(2), |node| node != NodeId(2)).unwrap();
@@ -240,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn last_isr_member_stays_and_partition_goes_offline() {
+    fn last_isr_member_stays_in_isr_when_it_goes_offline() {
         let before = partition(&[1, 2], &[1], 1);
         let spec = || PartitionChangeSpec { offline: nodes(&[1]), ..PartitionChangeSpec::default() };
         let (next, record) = change(&before, spec(), |node| node == NodeId(2)).unwrap();
@@ -250,9 +254,9 @@ mod tests {
         assert_eq!((next.leader, next.isr, record.leader_recovery_state), (NodeId(2), nodes(&[2]), 1));
     }
 
-    /// As observed in Kafka 4.4.0 with three replicas and `min.insync.replicas=2`.
+    /// The expected states are those observed in Kafka 4.4.0 with three replicas and `min.insync.replicas=2`.
     #[test]
-    fn replicas_with_all_committed_records_stay_eligible() {
+    fn replicas_with_all_committed_records_stay_eligible_leader_replicas() {
         let offline =
             |node| PartitionChangeSpec { offline: nodes(&[node]), min_isr: Some(2), ..PartitionChangeSpec::default() };
         let (two, record) = change(&partition(&[1, 2, 3], &[1, 2, 3], 1), offline(3), |node| node.0 < 3).unwrap();
@@ -273,7 +277,8 @@ mod tests {
         assert_eq!((led.leader, led.isr, led.elr, led.last_known_elr), (NodeId(2), nodes(&[2]), nodes(&[1]), vec![]));
         assert_eq!(record.leader_recovery_state, -1, "the election should be clean");
 
-        // After unclean shutdowns, only the last known leader may lead, and the election is marked as unclean.
+        // After all eligible leader replicas have had an unclean shutdown, only the last known leader may be elected,
+        // and the election is marked as unclean.
         let lossy = |node| PartitionChangeSpec { unclean_shutdown: nodes(&[node]), ..back() };
         let (none, _) = change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
         let (none, _) = change(&none, lossy(1), |_| false).unwrap();
@@ -294,8 +299,8 @@ mod tests {
         assert_eq!(change(&before, spec(), |node| node != NodeId(3)), None);
     }
 
-    /// As observed in Kafka: the reassignment completes with the ISR change that includes all replicas, and the leader
-    /// epoch is bumped although the leader stays.
+    /// As observed in Kafka, the reassignment completes in the same change that brings all replicas into the ISR. The
+    /// leader epoch is bumped even though the leader does not change.
     #[test]
     fn reassignment_completes_when_adding_replicas_are_in_sync() {
         let before = partition(&[1, 3, 2], &[1, 2, 3], 1);

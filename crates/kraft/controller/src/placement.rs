@@ -8,8 +8,8 @@ use types::{NodeId, SeededRng};
 pub(crate) struct UsableBroker {
     pub(crate) node: NodeId,
     pub(crate) rack: Option<String>,
-    /// Whether the broker is fenced or shutting down. Such a broker gets a replica only if no other broker or rack is
-    /// left.
+    /// Whether the broker is fenced or shutting down. Such a broker gets a replica only if no active broker is left, or
+    /// if it is needed to place the replica in another rack.
     pub(crate) is_inactive: bool,
 }
 
@@ -41,8 +41,8 @@ fn interleave_by_rack(usable: &[UsableBroker]) -> Vec<(usize, &UsableBroker)> {
     (0..usable.len()).flat_map(layer).collect()
 }
 
-/// Returns the broker at `leader` and its followers. Each follower is the next broker in the ring whose rack has the
-/// fewest replicas so far.
+/// Chooses the replicas of one partition from `ring`, the circular list of brokers. The broker at index `leader` comes
+/// first. Each follower is the next broker in the ring whose rack has the fewest replicas so far.
 fn replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Vec<NodeId> {
     let mut left = [&ring[leader..], &ring[..leader]].concat();
     let mut in_rack = vec![0; ring.len()];
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn inactive_broker_is_used_only_if_no_broker_or_rack_is_left() {
+    fn inactive_broker_gets_replica_only_if_no_other_broker_or_rack_is_left() {
         assert_eq!(distinct_assignments("aAa"), [[0, 2, 1], [2, 0, 1]]);
         assert_eq!(distinct_assignments("aAaa"), [[0, 2, 3], [2, 3, 0], [3, 0, 2]]);
         assert!(distinct_assignments("aabbC").iter().all(|replicas| replicas[2] == 4));

@@ -75,9 +75,9 @@ impl Controller {
         Ok(())
     }
 
-    /// Builds the change that starts a reassignment. The target replicas come first, and the removing replicas stay
-    /// until the others have caught up. A replica added by an unfinished reassignment also stays if it is already
-    /// electable.
+    /// Builds the partition change that starts a reassignment. The new replica list starts with the target replicas,
+    /// followed by the replicas being removed, which stay until the target replicas have caught up. A replica that an
+    /// earlier, unfinished reassignment added is also kept if it is already eligible to become leader.
     fn start_reassignment(
         &self,
         partition: &PartitionRegistration,

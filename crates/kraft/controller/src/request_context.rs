@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use types::{ApiError, Monotonic, Offset, Timestamp};
 
-/// The inputs to a decision other than the request and the metadata.
+/// The context that a controller request handler needs besides the request itself and the cluster metadata.
 #[derive(Clone, Copy)]
 pub struct ControllerRequestContext<'a> {
     /// The request's API version.
@@ -12,7 +12,7 @@ pub struct ControllerRequestContext<'a> {
     pub now: Monotonic,
     /// The current wall-clock time.
     pub wall_time: Timestamp,
-    /// The offset that the decision's first record will get.
+    /// The end offset of the metadata log, which is the offset that the request's first record will get.
     pub log_end: Offset,
     /// The `kraft.version` level, which is not stored in any metadata record.
     pub kraft_version: i16,

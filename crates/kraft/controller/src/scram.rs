@@ -106,8 +106,8 @@ fn check(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
-    // A user with one of these names would be mistaken for the wildcard or anonymous principal (S37 in
-    // `docs/internals/attacks.md`). Kafka allows creating them.
+    // Reject these user names, because such a user would be mistaken for the wildcard or anonymous principal (S37 in
+    // `docs/internals/attacks.md`). Kafka, in contrast, allows creating these users.
     if ["*", "ANONYMOUS"].contains(&user) {
         let reason = format!("{user} is a reserved name and cannot be used to log in: choose another name");
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, reason));
@@ -210,10 +210,11 @@ mod tests {
         assert_eq!(controller.image().scram_credentials().count(), 0);
     }
 
-    /// A user with one of these names would be mistaken for the wildcard or anonymous principal (S37 in
+    /// A user named `*` or `ANONYMOUS` would be mistaken for the wildcard or anonymous principal (S37 in
     /// `docs/internals/attacks.md`).
+    /// Covers attack S37 of `docs/internals/attacks.md`.
     #[test]
-    fn s37_reserved_user_names_are_rejected() {
+    fn reserved_user_names_are_rejected() {
         for name in ["*", "ANONYMOUS"] {
             let codes = alter_credentials(&mut controller(), vec![], vec![upsertion(name, 1, 4096)]);
             assert_eq!(codes, [(name.to_owned(), ErrorCode::UnacceptableCredential)]);

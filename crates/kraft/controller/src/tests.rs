@@ -24,7 +24,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
 
-/// Test fixture: a controller whose decisions are applied immediately.
+/// Test fixture: a controller whose records are applied as soon as a request produces them.
 struct ControllerFixture {
     controller: Controller,
     log: Vec<crate::VersionedRecord>,
@@ -106,7 +106,7 @@ fn new_controller_aborts_open_metadata_transaction() {
 }
 
 #[test]
-fn reelected_controller_discards_old_registrations() {
+fn reelected_controller_discards_controller_registrations_from_its_earlier_term() {
     let request = |controller_id| ControllerRegistrationRequest { controller_id, ..Default::default() };
     let mut rig = ControllerFixture::new(1);
     let image_before = rig.controller.image().clone();
@@ -321,7 +321,7 @@ fn fenced_broker_loses_and_regains_leadership() {
 }
 
 #[test]
-fn broker_is_unfenced_from_catch_up_until_shutdown() {
+fn broker_is_unfenced_only_between_catching_up_and_completing_shutdown() {
     let mut rig = ControllerFixture::new(1);
     let decision = rig.controller.register_broker(Monotonic(0), &registration(2), Offset(70)).unwrap();
     rig.commit(decision);
@@ -410,7 +410,7 @@ fn feature_level_updates_are_validated() {
 }
 
 #[test]
-fn controller_registration_is_logged_from_3_7_iv0() {
+fn controller_registration_is_written_to_log_from_metadata_version_3_7_iv0() {
     let registration = |incarnation: u128| RegisterControllerRecord {
         controller_id: 1,
         incarnation_id: Uuid(incarnation),
@@ -476,7 +476,8 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     assert_eq!(rig.create(topic("t", 1, 2)).0, ErrorCode::None);
     let created = rig.controller.image().topics().by_name("t").unwrap();
     let (id, partition) = (created.id(), created.partition(0).unwrap());
-    // The value that an Apache Kafka 4.4.0 controller wrote.
+    // The expected directory ID is the one that an Apache Kafka 4.4.0 controller wrote for a replica that has no log
+    // directory assigned yet.
     let open = partition.directory_of(NodeId(2)).to_string();
     assert_eq!(open, "AAAAAAAAAAAAAAAAAAAAAQ", "a broker with several log directories should choose one itself");
     let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);

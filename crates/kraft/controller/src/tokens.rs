@@ -14,8 +14,8 @@ use protocol::messages::renew_delegation_token_response::RenewDelegationTokenRes
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode, Timestamp};
 
-/// Maximum number of tokens per requester. Every node keeps all tokens in memory, and any user can create them (S47 in
-/// `docs/internals/attacks.md`).
+/// Maximum number of delegation tokens per requester. The limit is needed because any user can create tokens and every
+/// node keeps all tokens in memory (S47 in `docs/internals/attacks.md`).
 const TOKENS_MAX: usize = 10_000;
 /// The limit on the bytes of the owner's and renewers' names in one token.
 const PRINCIPAL_BYTES_MAX: usize = 2_048;
@@ -85,9 +85,9 @@ impl Controller {
         if !self.version().has_delegation_tokens() {
             return Err(ErrorCode::UnsupportedVersion);
         }
-        // Kafka also creates tokens for other principal types, so a token for `Group:admin` authenticates as
-        // `User:admin`. A user with one of these names would be mistaken for the wildcard or anonymous principal (S37
-        // in `docs/internals/attacks.md`).
+        // The owner must be an ordinary `User`. Kafka accepts other principal types, with the result that a token for
+        // `Group:admin` authenticates as `User:admin`. The names below are rejected because they would be mistaken for
+        // the wildcard or anonymous principal (S37 in `docs/internals/attacks.md`).
         let is_special_user = ["", "*", "ANONYMOUS"].contains(&owner.name);
         if owner.principal_type != USER
             || is_special_user
@@ -195,7 +195,7 @@ fn owner<'a>(request: &'a CreateDelegationTokenRequest<'_>) -> Option<Principal<
     Some(Principal { principal_type: request.owner_principal_type.as_deref().unwrap_or_default(), name })
 }
 
-/// Returns the requested duration, or `longest_ms` if the request is not positive or exceeds it.
+/// Returns `requested_ms`, or `longest_ms` if `requested_ms` is zero, negative or greater than `longest_ms`.
 fn clamp_duration(requested_ms: i64, longest_ms: i64) -> i64 {
     if requested_ms > 0 { requested_ms.min(longest_ms) } else { longest_ms }
 }
@@ -211,7 +211,8 @@ fn check_not_expired(token: &DelegationTokenRecord<'_>, now: Timestamp) -> Resul
     }
 }
 
-/// Checks that the principal is the token's owner or a renewer. No ACL grants this to anyone else.
+/// Checks that the principal is the token's owner or one of its renewers. ACLs cannot give any other principal the
+/// right to renew or expire the token.
 fn check_owner_or_renewer(token: &DelegationTokenRecord<'_>, principal: &str) -> Result<(), ApiError> {
     if token.owner == principal || token.renewers.iter().any(|renewer| renewer == principal) {
         return Ok(());

@@ -227,7 +227,8 @@ impl Controller {
                 };
                 (record.into(), 0)
             }));
-            // A restored topic's records carry the leader epochs of the original topic.
+            // A topic restored from a backup contains batches with the original topic's leader epochs, so its
+            // partitions start at the leader epoch given in the restore config instead of 0.
             let origin = plan.configs.get(RestoreSource::CONFIG).and_then(|text| text.parse::<RestoreSource>().ok());
             let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
             let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(topic_id, index, replicas, epoch);
@@ -314,7 +315,8 @@ impl Controller {
         let named = request.topic_names.iter().map(|name| (Some(name.to_string()), Uuid::ZERO));
         let states = request.topics.iter().map(|t| (t.name.as_deref().map(str::to_owned), t.topic_id));
         let requested: Vec<_> = if version < 6 { named.collect() } else { states.collect() };
-        // A duplicate entry, or a topic listed by both name and ID, is rejected with a single result.
+        // A topic that the request lists twice, or lists by both name and ID, is rejected and appears only once in the
+        // response.
         let (mut words, mut topics) = (BTreeMap::<_, usize>::new(), BTreeMap::<Uuid, usize>::new());
         for (name, id) in &requested {
             *words.entry((name, id)).or_default() += 1;

@@ -3,7 +3,8 @@
 
 /// The feature that gates record and request versions.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The quorum's feature: 1 for a dynamic quorum (KIP-853). It is stored in control records, not in feature records.
+/// The feature that selects the KRaft protocol version. Level 1 enables dynamic quorums (KIP-853). The level is stored
+/// in Raft control records, not in feature level records.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
 /// A feature and the range of levels that this version supports.
@@ -79,7 +80,7 @@ const LEVELS: &[(i16, &str)] = &[
     (33, "4.4-IV2"),
 ];
 
-/// The levels that added records or record fields that the previous level cannot write.
+/// The `metadata.version` levels that introduced a record type or field that earlier levels cannot encode.
 const METADATA_CHANGING_LEVELS: &[i16] = &[7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 
 /// A level of metadata.version.
@@ -102,7 +103,7 @@ impl MetadataVersion {
     #[must_use]
     pub fn from_name(name: &str) -> Option<MetadataVersion> {
         let release = |full: &str| full.split('-').next().unwrap_or(full).to_owned();
-        // A patch release has its minor release's level.
+        // A patch release such as 4.1.2 has the same level as its minor release, 4.1.
         let minor: String = name.split('.').take(2).collect::<Vec<_>>().join(".");
         let found =
             LEVELS.iter().rev().find(|(_, full)| *full == name || release(full) == name || release(full) == minor);
@@ -133,7 +134,8 @@ impl MetadataVersion {
         METADATA_CHANGING_LEVELS.iter().any(|level| (older.0 + 1..=self.0).contains(level))
     }
 
-    /// Returns the other features and levels that a new cluster at this version starts with.
+    /// Returns the features other than `metadata.version` that a new cluster at this version starts with, each with its
+    /// level.
     pub fn initial_features(self) -> impl Iterator<Item = (&'static str, i16)> {
         let since = [
             (26, ELIGIBLE_REPLICAS, 1),
@@ -224,7 +226,7 @@ mod tests {
     use super::{LEVELS, MetadataVersion};
 
     #[test]
-    fn level_and_release_names_parse() {
+    fn metadata_version_is_parsed_from_level_name_or_release_name() {
         for (level, name) in LEVELS {
             assert_eq!(MetadataVersion::from_level(*level).unwrap().name(), *name);
             assert_eq!(MetadataVersion::from_name(name).unwrap().level(), *level);

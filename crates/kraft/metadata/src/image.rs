@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// The last record that an image contains.
+/// The position in the metadata log of the last record applied to an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetadataProvenance {
     /// The record's offset, or -1 if there is none.
@@ -93,8 +93,8 @@ pub type QuotaEntity = Vec<(String, Option<String>)>;
 pub struct MetadataImage {
     pub(crate) provenance: MetadataProvenance,
     pub(crate) features: OrdMap<String, i16>,
-    /// A `BTreeMap`, because brokers are few and every Metadata request iterates over them, which allocates in an
-    /// `OrdMap`.
+    /// The registered brokers. This is a `BTreeMap` because every Metadata request iterates over it, and iterating over
+    /// an `OrdMap` allocates. There are few brokers, so the map is cheap to copy.
     pub(crate) brokers: Arc<BTreeMap<NodeId, Arc<BrokerRegistration>>>,
     pub(crate) controllers: OrdMap<NodeId, Arc<RegisterControllerRecord<'static>>>,
     pub(crate) topics: Topics,
@@ -394,7 +394,8 @@ impl MetadataImage {
             MetadataRecord::RemoveDelegationToken(r) => {
                 self.tokens.remove(r.token_id.as_ref());
             }
-            // NoOp only shows that the controller is alive, and ZooKeeper migration records are obsolete.
+            // The remaining record types do not change the image: `NoOpRecord` only shows that the controller is alive,
+            // and ZooKeeper migration records are obsolete.
             _ => {}
         }
     }
@@ -454,7 +455,8 @@ impl MetadataImage {
                 .map(|(i, p)| (i, p.clone()))
                 .collect();
             for (index, mut partition) in partitions {
-                // Kafka bumps the partition epoch for this, and all nodes must agree on the epoch.
+                // Kafka bumps the partition epoch when it clears the ELR. Do the same, because all nodes must agree on
+                // the epoch.
                 partition.partition_epoch = partition.partition_epoch.saturating_add(1);
                 partition.elr.clear();
                 partition.last_known_elr.clear();
@@ -482,7 +484,7 @@ impl MetadataImage {
         entity_key.sort();
         let mut map = self.quotas.get(&entity_key).cloned().unwrap_or_default();
         match value {
-            // Stored as bits so that images compare exactly.
+            // The `f64` quota is stored as its bit pattern so that images can be compared for exact equality.
             Some(value) => map.insert(key.to_owned(), value.to_bits()),
             None => map.remove(key),
         };

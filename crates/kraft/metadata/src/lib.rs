@@ -1,8 +1,8 @@
 //! Cluster metadata as an immutable image, built by replaying the records of `__cluster_metadata`.
 //!
-//! This crate does no I/O. An image is cheap to clone, and a record changes only the entries it names. Every Kafka 4.4
-//! record type is retained and written to snapshots, even if its API is not implemented yet, so a data directory loses
-//! nothing. Authorization of changes is not handled here.
+//! This crate does no I/O and does not authorize changes. An image is cheap to clone, and applying a record changes
+//! only the entries that the record names. Every Kafka 4.4 record type is retained and written to snapshots, even if
+//! the corresponding API is not implemented yet, so no metadata in an existing data directory is lost.
 
 mod features;
 mod image;

@@ -50,8 +50,9 @@ pub fn is_internal_topic(name: &str) -> bool {
 mod tests {
     use super::{check_topic_name, has_collision};
 
+    /// Covers attack S46 of `docs/internals/attacks.md`.
     #[test]
-    fn s46_topic_names_follow_kafka_rules() {
+    fn topic_names_follow_kafka_rules() {
         for good in ["a", "A-b_c.9", &"x".repeat(249), "...", "__consumer_offsets"] {
             assert!(check_topic_name(good).is_ok(), "{good}");
         }

@@ -86,7 +86,8 @@ impl MetadataImage {
             }));
         }
         if let Some(next_producer_id) = self.producer_ids {
-            // It does not matter which broker allocated the last block; Kafka's snapshots omit it too.
+            // The broker ID and epoch are -1 because only the next producer ID matters, not which broker received the
+            // last block of IDs. Kafka's snapshots do the same.
             let record =
                 ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..ProducerIdsRecord::default() };
             out.push((record.into(), 0));

@@ -13,9 +13,9 @@ pub struct PartitionRegistration {
     pub directories: Vec<Uuid>,
     /// The in-sync replicas.
     pub isr: Vec<NodeId>,
-    /// Replicas that a reassignment removes.
+    /// The replicas that the ongoing reassignment is removing.
     pub removing: Vec<NodeId>,
-    /// Replicas that a reassignment adds.
+    /// The replicas that the ongoing reassignment is adding.
     pub adding: Vec<NodeId>,
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<NodeId>,

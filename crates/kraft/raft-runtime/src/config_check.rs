@@ -9,14 +9,14 @@ impl LoadedMetadata {
     /// Checks that the node can join the quorum with this configuration.
     ///
     /// # Errors
-    /// Returns the cause and the fix if a voter no longer has the controller role, or too many voters were added at
-    /// once.
+    /// Returns an error that names the cause and the fix if this node is a voter but no longer has the controller role,
+    /// or if too many voters were added to `controller.quorum.voters` at once.
     pub fn check_quorum_config(&self, config: &NodeConfig) -> Result<(), ConfigError> {
         if config.roles.controller { self.check_new_voters(config) } else { self.check_not_voter() }
     }
 
-    /// Rejects a voter without the controller role. It could win an election, but has no controller listener to fetch
-    /// from.
+    /// Fails if this node is a voter but does not have the controller role. Such a node could win an election, but it
+    /// has no controller listener from which the other nodes could fetch.
     fn check_not_voter(&self) -> Result<(), ConfigError> {
         let node = self.node;
         if !self.quorum.has_voter(node, self.nodes.directory_id) {
@@ -29,11 +29,12 @@ impl LoadedMetadata {
         .into())
     }
 
-    /// Rejects a `controller.quorum.voters` whose new voters form a majority on their own. They could elect a leader
-    /// with an empty log, and this node would lose its metadata or continue as a second cluster.
+    /// Fails if the voters newly added to `controller.quorum.voters` form a majority on their own. The new voters could
+    /// elect a leader with an empty log, and this node would then lose its metadata or continue as a separate cluster.
     fn check_new_voters(&self, config: &NodeConfig) -> Result<(), ConfigError> {
         let is_static = self.quorum.voter_history().latest().kraft_version == 0;
-        // A dynamic quorum ignores this config, which may still list removed controllers.
+        // A dynamic quorum does not take its voters from `controller.quorum.voters`, so that config may still list
+        // controllers that have been removed.
         let is_known = |node: NodeId| match is_static {
             true => self.last_static_voters.contains(&node),
             false => node == self.node || !self.quorum.is_sole_voter() || self.has_registered(node),

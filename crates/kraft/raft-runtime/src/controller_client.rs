@@ -28,9 +28,9 @@ pub trait LogDirAssigner: Send + Sync {
 /// The caller of a controller request.
 #[derive(Clone, Copy)]
 pub struct RequestCaller<'a> {
-    /// The caller's principal, such as `User:alice`; empty for a node.
+    /// The caller's principal, such as `User:alice`. Empty if a cluster node, not a client, made the request.
     pub principal: &'a str,
-    /// The client's address; `None` for a node.
+    /// The client's IP address. `None` if a cluster node, not a client, made the request.
     pub host: Option<IpAddr>,
     /// Charges the request against the caller's quota.
     pub charge_quota: ChargeMutationQuota<'a>,
@@ -48,15 +48,15 @@ pub struct PendingResponse {
     pub records: usize,
 }
 
-/// Connections to a remote active controller. They are separate because each responds in request order, and a client's
-/// request can be slow.
+/// Connections to a remote active controller, one for each kind of traffic. A connection delivers responses in request
+/// order, so on a shared connection a slow forwarded client request would delay heartbeats.
 #[derive(Clone, Debug)]
 pub struct ControllerConnections {
-    /// For heartbeats, which must not wait for other requests.
+    /// The connection for broker heartbeats, which must not wait behind other requests.
     pub heartbeats: Arc<dyn PeerTransport>,
-    /// For the node's other internal requests.
+    /// The connection for the node's own requests other than heartbeats.
     pub internal: Arc<dyn PeerTransport>,
-    /// For requests forwarded from clients.
+    /// The connection for client requests that this node forwards to the controller.
     pub forwarded: Arc<dyn PeerTransport>,
 }
 
@@ -147,7 +147,8 @@ impl ControllerClient {
         let image = self.quorum.committed_image();
         image.broker(NodeId(request.broker_id)).filter(|broker| broker.epoch().0 == request.broker_epoch)?;
         let response = controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
-        // Otherwise the controller is about to handle the request itself.
+        // Record the heartbeat unless the local controller is about to handle the request and record the heartbeat
+        // itself.
         if response.is_some() || !self.is_local() || self.quorum.is_busy() {
             self.quorum.sessions.record_heartbeat(self.clock.monotonic(), request);
         }
@@ -186,8 +187,8 @@ impl ControllerClient {
         }
     }
 
-    /// Waits until a different controller is active. Requests to an unresponsive controller are aborted then, because
-    /// the new controller's session timers are already running.
+    /// Waits until a controller other than `target` is active, and returns its ID. Callers then abort their request to
+    /// the unresponsive `target`, because the new controller is already counting down broker session timeouts.
     async fn wait_for_new_controller(&self, target: NodeId) -> NodeId {
         loop {
             let changed = self.quorum.leader_changed.notified();
@@ -274,8 +275,8 @@ impl ControllerClient {
             .submit_and_sync(|controller, log_end| self.handle_request(controller, log_end, version, NODE, request))
     }
 
-    /// Like [`ControllerClient::submit_and_sync`], but shares the sync of the next request. The response is valid only
-    /// after that request has returned.
+    /// Like [`ControllerClient::submit_and_sync`], but does not sync the metadata log. The records become durable when
+    /// a later request syncs the log, and the response is valid only after that later request has returned.
     ///
     /// # Errors
     /// See [`ControllerClient::submit_local`].

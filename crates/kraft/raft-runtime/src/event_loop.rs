@@ -38,7 +38,7 @@ pub(crate) enum Event {
     Request { from: NodeId, request: Request, respond: ResponseCallback },
     /// A snapshot chunk from the leader; `chunk` is `None` if the fetch failed.
     SnapshotChunk { from: NodeId, snapshot: SnapshotId, chunk: Option<wire::SnapshotChunk> },
-    /// A disk read on behalf of an event loop.
+    /// A disk read that the quorum thread performs so that a network event loop does not block on it.
     Read(Box<dyn FnOnce(&MetadataQuorum) + Send>),
 }
 
@@ -183,8 +183,8 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    /// Activates this node's controller. It starts from the entire log and completes whatever the previous controller
-    /// left unfinished.
+    /// Activates this node's controller. The controller starts from the entire log, including uncommitted records, and
+    /// completes any work that the previous controller left unfinished.
     fn activate_controller(&self, inner: &mut Inner) -> Result<(), DiskError> {
         let epoch = inner.quorum.epoch();
         inner.controller.load(self.publisher.latest_image());
@@ -207,8 +207,9 @@ impl MetadataQuorum {
         let mut out = out.into_iter().peekable();
         while let Some(output) = out.next() {
             match output {
-                // Skip the first of two consecutive writes: nothing is sent between them. A sole voter goes from
-                // candidate to leader this way.
+                // When two writes of the election state are consecutive, skip the first, because no message that
+                // depends on it is sent in between. This happens when a sole voter goes directly from candidate to
+                // leader.
                 Output::Persist(_) if matches!(out.peek(), Some(Output::Persist(_))) => {}
                 Output::Persist(state) => {
                     let path = self.dir.join("quorum-state");
@@ -305,7 +306,8 @@ impl MetadataQuorum {
                     RaftInput::Response { from: to, response }
                 }
                 Err(PeerError::PeerExited) => RaftInput::PeerExited(to),
-                // The node retries voter changes on its own, and the failure must not affect its fetches.
+                // Do not report a failed voter change request to the Raft core. The node retries the change anyway, and
+                // the failure must not affect the node's fetches.
                 Ok(None) | Err(_) if is_voter_change => return,
                 Ok(None) | Err(PeerError::Disconnected(_) | PeerError::TimedOut) => RaftInput::RequestFailed(to),
             };

@@ -191,7 +191,7 @@ impl MetadataQuorum {
             return reject(ErrorCode::InvalidRequest);
         };
         let (epoch, leader) = (LeaderEpoch(requested.leader_epoch), NodeId(requested.leader_id));
-        // Older versions list the successors without directory IDs.
+        // Older versions of EndQuorumEpoch list the preferred successors by node ID only, without directory IDs.
         let older = requested.preferred_successors.iter().copied();
         let successors = requested.preferred_candidates.iter().map(|candidate| candidate.candidate_id).chain(older);
         let request = Request::EndQuorumEpoch { epoch, successors: successors.map(NodeId).collect() };

@@ -53,7 +53,8 @@ pub struct LoadedMetadata {
     pub nodes: Nodes,
     /// The snapshot's image.
     pub image: MetadataImage,
-    /// Records after the snapshot. They are committed once a record of the new epoch is committed.
+    /// The records that follow the snapshot. They count as committed only once a record of the next leader's epoch is
+    /// committed.
     pub uncommitted: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
     /// Log bytes since the last snapshot.
     pub bytes_since_snapshot: u64,
@@ -244,9 +245,9 @@ fn align_log_with_snapshot(
     Ok(())
 }
 
-/// Returns whether the log lacks the snapshot's last record. This happens after a crash between writing the leader's
-/// snapshot and truncating the log. The log may even extend past the snapshot, with uncommitted records of an older
-/// epoch.
+/// Returns whether the log lacks the snapshot's last record. This happens if the node crashed after writing a snapshot
+/// fetched from the leader but before truncating its log. Such a log may even extend past the snapshot's end offset,
+/// with uncommitted records from an older epoch.
 fn is_superseded(log: &Log, snapshot: SnapshotId) -> bool {
     let is_older = log.log_start() < snapshot.end_offset && log.last_epoch() < snapshot.epoch;
     log.log_end() < snapshot.end_offset || is_older
@@ -357,8 +358,8 @@ fn epoch_before_log_start(
         return Ok(EpochEnd::EMPTY);
     }
     let older = super::snapshot::ids(disk, dir)?.into_iter().rev().find(|id| id.end_offset <= start);
-    // Without that snapshot, the log's first epoch is the best estimate: it started at or before the log start. A newer
-    // snapshot's epoch would hide the epochs of the records before it.
+    // If no snapshot ends at the log start offset, use the log's first epoch, which began at or before the log start.
+    // Using a newer snapshot's epoch would hide the epochs of the log records that precede that snapshot.
     let first = log.epochs().entries().first().map(|entry| entry.epoch);
     let epoch = older.map(|id| id.epoch).or(first).or(newest.map(|id| id.epoch)).unwrap_or(LeaderEpoch::NONE);
     Ok(EpochEnd { epoch, end: start })
@@ -410,7 +411,8 @@ fn settings(
     })
 }
 
-/// Returns this node as a voter. Omits the endpoints if the configuration gives no address that other nodes can reach.
+/// Returns the voter entry that describes this node. The entry has no endpoints if the configuration gives no address
+/// that other nodes can reach.
 fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
     let listeners = config.listeners.iter().filter(|listener| listener.is_controller);
     let mut endpoints: Vec<VoterEndpoint> = listeners
@@ -431,7 +433,7 @@ fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
     Voter { node: NodeId(config.node_id), directory_id, endpoints, min_kraft_version, max_kraft_version }
 }
 
-/// Returns the configured Raft timeouts. The remaining ones have no Kafka config and use defaults.
+/// Returns the Raft timeouts from the node configuration. Timeouts that have no Kafka config keep their defaults.
 fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
     QuorumTimeouts {
         election_timeout: millis(config, "controller.quorum.election.timeout.ms"),
@@ -500,7 +502,7 @@ mod tests {
     /// Found by the simulator: a follower lost power after writing its leader's snapshot. It treated the uncommitted
     /// records of its old log as following the snapshot, and halted when told to truncate them.
     #[test]
-    fn r14_log_missing_last_snapshot_record_is_fully_truncated() {
+    fn log_missing_last_snapshot_record_is_fully_truncated() {
         let snapshot = SnapshotId { end_offset: Offset(3), epoch: LeaderEpoch(4) };
         let cases: [(&[i32], _); 6] = [
             (&[2, 2], (3, 3)),
@@ -518,10 +520,11 @@ mod tests {
         }
     }
 
-    /// Found by the simulator: a leader used its latest snapshot's epoch as the epoch before its log start. It lost the
-    /// start offsets of all epochs up to that one, and told a follower to truncate committed records.
+    /// Regression test for a bug found by the simulator. A leader used its latest snapshot's epoch as the epoch
+    /// preceding its log start offset. As a result, the leader lost the start offsets of all epochs up to the
+    /// snapshot's epoch, and told a follower to truncate committed records.
     #[test]
-    fn r14_epochs_between_log_start_and_latest_snapshot_are_known() {
+    fn epochs_between_log_start_and_latest_snapshot_keep_their_end_offsets() {
         let (disk, dir) = (FaultyMemDisk::new(1), Path::new(DIR));
         let log = log_with_epochs(&disk, 76, &[4, 6, 9, 12, 14]);
         let newest = SnapshotId { end_offset: Offset(80), epoch: LeaderEpoch(12) };
@@ -534,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_metadata_log_recovery_point_is_removed() {
+    fn removing_metadata_log_recovery_point_keeps_other_checkpoint_entries() {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT);
         remove_recovery_point(&disk, Path::new("/")).unwrap();

@@ -62,8 +62,8 @@ impl Nodes {
         self.discovered_leaders.insert(node, address);
     }
 
-    /// Updates the voter set, but keeps the addresses of removed voters. A removed leader continues to lead until the
-    /// others have fetched the removal record from it.
+    /// Updates the voter set, but keeps the addresses of removed voters, because a removed leader continues to lead
+    /// until the remaining voters have fetched the record that removes it.
     pub(crate) fn update_voters(&mut self, voters: &VoterSet) {
         if self.voters == *voters {
             return;

@@ -46,7 +46,8 @@ impl PeerFailures {
             true => (ErrorCode::InconsistentClusterId, "format all nodes of a cluster with the same --cluster-id"),
             false => (ErrorCode::NotController, "a majority of the controllers must be running and reachable"),
         };
-        // Deduplicate: a voter of a static quorum is also a bootstrap server.
+        // Remove duplicate messages. In a static quorum each voter is also a bootstrap server, so the same failure can
+        // be recorded twice.
         let whys: BTreeSet<&str> = failures.values().map(|failure| &*failure.message).collect();
         let whys: String = whys.into_iter().flat_map(|reason| [reason, "; "]).collect();
         ApiError::new(code, format!("no active controller found: {whys}{remedy}"))

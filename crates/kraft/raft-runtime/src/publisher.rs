@@ -1,10 +1,11 @@
-//! Metadata publisher: applies committed records to the image, notifies the node, and then releases the responses that
-//! wait for them.
+//! Metadata publisher: applies committed records to the image, notifies the node's metadata listener, and then lets the
+//! responses that were waiting for those records be sent.
 //!
-//! Notifying the node takes time proportional to the change, because it opens logs and creates directories. It
-//! therefore runs on its own thread, and blocks neither the quorum nor a log directory's commits. A starting node is
-//! not notified until it has caught up with everything committed at that point. With partial metadata, it could
-//! consider itself the leader of partitions that other brokers lead.
+//! The listener opens logs and creates directories, so it takes time proportional to the size of the change. The
+//! publisher therefore runs on its own thread, where it blocks neither the quorum nor a log directory's commits.
+//!
+//! After startup, the listener is not notified until the node has caught up with everything that was committed when it
+//! started. With partial metadata, the node could consider itself the leader of partitions that other brokers lead.
 
 use arc_swap::ArcSwap;
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
@@ -27,10 +28,11 @@ pub(crate) struct Entry {
 /// A run of consecutive committed records.
 pub(crate) struct CommittedEntries {
     pub(crate) entries: Vec<Entry>,
-    /// The high watermark that committed them, and its epoch.
+    /// The high watermark at which these entries were committed, and the leader epoch at that time.
     pub(crate) commit_position: AwaitedOffset,
-    /// An image of exactly the committed state, which replaces the one built by replay. It is either a snapshot's image
-    /// or the controller's, so that controller and publisher share one registration per partition.
+    /// If set, an image of exactly the committed state, to use instead of the image built by replaying records. It
+    /// comes from a snapshot or from the controller. Reusing the controller's image lets the controller and the
+    /// publisher share each partition's registration in memory.
     pub(crate) image: Option<MetadataImage>,
     /// Whether `image` comes from a snapshot of records that this node never had.
     pub(crate) is_snapshot: bool,
@@ -45,8 +47,8 @@ struct UnpublishedImage {
 
 #[derive(Default)]
 struct PublishQueue {
-    /// Committed records awaiting publication. Bounded by the controller's decisions, each of which has a waiting
-    /// request.
+    /// Committed records that have not been published yet. The queue stays bounded because each controller operation
+    /// that adds to it has a request waiting for the result.
     committed: Vec<CommittedEntries>,
     /// Whether unpublished records have arrived.
     is_new: bool,
@@ -55,7 +57,7 @@ struct PublishQueue {
     closing: bool,
 }
 
-/// The log position up to which responses are released.
+/// How far the metadata log has been published. Responses that wait for records up to this position may be sent.
 #[derive(Clone, Copy, Debug)]
 enum PublishedPosition {
     UpTo(AwaitedOffset),
@@ -206,7 +208,8 @@ impl MetadataPublisher {
         self.wakeup.notify_one();
     }
 
-    /// Fails the requests that wait for an earlier controller's decisions, after another controller takes over.
+    /// Fails the requests that are waiting for records from an epoch before `epoch`. Called when another controller
+    /// takes over.
     pub(crate) fn fail_earlier_epochs(&self, epoch: LeaderEpoch) {
         self.published_position.send_if_modified(|released| match released {
             PublishedPosition::UpTo(reached) if reached.epoch < epoch => {
@@ -225,7 +228,7 @@ impl MetadataPublisher {
     pub(crate) async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
         let mut released = self.published_position.subscribe();
         let settled = released.wait_for(|released| released.commit_result(awaited).is_some()).await;
-        // The sender lives as long as `self`.
+        // Waiting on the channel cannot fail, because its sender lives as long as `self`.
         settled.ok().and_then(|released| released.commit_result(awaited)).unwrap_or(Ok(()))
     }
 }
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn change_is_acknowledged_only_in_the_epoch_that_made_it() {
+    fn metadata_change_is_acknowledged_only_if_committed_in_its_own_epoch() {
         let settles = |reached, requested| {
             let settled = PublishedPosition::UpTo(reached).commit_result(requested);
             settled.map(|done| done.map_err(|error| error.code))

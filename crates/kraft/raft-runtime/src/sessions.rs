@@ -10,7 +10,8 @@ use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::collections::BTreeMap;
 use types::{ApiError, BrokerEpoch, Monotonic, NodeId};
 
-/// The events that the controller has not seen yet: at most one of each kind per registered broker.
+/// Broker heartbeats and process exits that the controller has not processed yet. Holds at most one heartbeat and one
+/// exit per registered broker.
 #[derive(Default)]
 pub(crate) struct SessionEvents {
     heartbeats: Mutex<BTreeMap<NodeId, (Monotonic, BrokerHeartbeatRequest)>>,
@@ -49,7 +50,8 @@ impl MetadataQuorum {
             self.sessions.exited.lock().clear();
             return Ok(());
         }
-        // Read the clock before applying heartbeats, so that one arriving in between is not treated as late.
+        // Read the clock before applying the recorded heartbeats. In the opposite order, a heartbeat that arrived
+        // between the two steps would be missed and its broker's session could appear expired.
         let now = self.deps.clock.monotonic();
         let fence = |controller: &Controller| {
             let exited = std::mem::take(&mut *self.sessions.exited.lock());

@@ -97,8 +97,9 @@ impl MetadataQuorum {
         self.apply_retention(now, policy)
     }
 
-    /// Deletes the oldest snapshot, and the segments covered by the next one, while the size or time limit is exceeded.
-    /// The latest snapshot and the log after it are always retained, so the node can restart after any step.
+    /// While the size or time limit is exceeded, deletes the oldest snapshot and the log segments that the
+    /// second-oldest snapshot covers. The latest snapshot and the log after it are always retained, so the node can
+    /// restart after a crash at any step.
     fn apply_retention(&self, now: Timestamp, policy: &SnapshotPolicy) -> Result<(), LogError> {
         let mut retained = self.snapshots()?;
         retained.reverse();
@@ -166,7 +167,7 @@ mod tests {
     use types::{LeaderEpoch, Offset, Timestamp};
 
     #[test]
-    fn no_snapshot_inside_a_metadata_transaction() {
+    fn snapshot_is_not_taken_inside_a_metadata_transaction() {
         let mut image = MetadataImage::default();
         assert_eq!(snapshot_id_for(&image), None);
         let mut apply = |offset: i64, record: MetadataRecord<'static>| {

@@ -8,7 +8,8 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long a thread that must stay responsive waits for the lock. Covers a holder that is not waiting for the disk.
+/// How long a thread that must stay responsive waits for the lock. Long enough for the current holder to finish, unless
+/// the holder is blocked on disk I/O.
 const TRY_LOCK_TIMEOUT: Duration = Duration::from_millis(2);
 
 pub(crate) struct StateLock<T> {
@@ -29,7 +30,8 @@ impl<T> StateLock<T> {
         Self { state: Mutex::new(state), released: Notify::new() }
     }
 
-    /// Blocks until the lock is free. Only for threads that may wait for the disk.
+    /// Blocks until the lock is acquired. The holder may be doing disk I/O, so call this only from threads that are
+    /// allowed to block on the disk.
     pub(crate) fn lock(&self) -> StateGuard<'_, T> {
         self.guard(self.state.lock())
     }

@@ -81,7 +81,8 @@ impl Status {
         }
     }
 
-    /// Returns the status as of `now`. The leader itself is always caught up.
+    /// Returns a copy of the status. If `node` is the leader, the copy reports it as having fetched and caught up at
+    /// `now`.
     pub(crate) fn as_of(&self, node: NodeId, now: Timestamp) -> Status {
         let mut status = self.clone();
         if status.leader == node {

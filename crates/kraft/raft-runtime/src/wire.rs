@@ -35,7 +35,8 @@ const FETCH_VERSION: i16 = 18;
 const SNAPSHOT_VERSION: i16 = 1;
 const ADD_VERSION: i16 = 1;
 
-/// Timeout for a voter change on the leader. The requesting node retries sooner.
+/// How long the leader may spend on a voter change that this node requests. This node retries the request before the
+/// timeout expires.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time that a leader may delay a fetch response, in ms.
@@ -334,7 +335,8 @@ fn fetched(correlation: u64, one: PartitionData<'_>) -> raft::FetchResponse {
     }
 }
 
-/// Maps every error to `ChangePending`: the Raft core retries until the voter set is as requested.
+/// Converts the error code of a voter change response to a Raft response. Every error becomes `ChangePending`, so the
+/// Raft core keeps retrying until the voter set contains the requested change.
 fn voter_change_response(code: i16) -> Option<(Response, Option<LeaderAddress>)> {
     let outcome = if code == NO_ERROR { VoterChangeOutcome::Done } else { VoterChangeOutcome::ChangePending };
     Some((Response::ChangeVoters(outcome), None))

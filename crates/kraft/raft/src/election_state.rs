@@ -103,7 +103,7 @@ mod tests {
     use types::{LeaderEpoch, NodeId, Uuid};
 
     #[test]
-    fn both_file_versions_round_trip() {
+    fn quorum_state_round_trips_in_static_and_dynamic_formats() {
         let dynamic = ElectionState {
             epoch: LeaderEpoch(7),
             leader: Some(NodeId(1)),
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_kafka_file_and_rejects_malformed_input() {
+    fn quorum_state_parser_accepts_kafka_file_but_not_malformed_json() {
         let kafka = r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1}],"data_version":0}"#;
         let state = ElectionState::from_json(kafka).unwrap();
         assert_eq!((state.epoch, state.leader, state.voted), (LeaderEpoch(2), Some(NodeId(1)), None));

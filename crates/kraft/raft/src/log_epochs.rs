@@ -23,7 +23,8 @@ impl EpochEnd {
 /// The epochs of a log, each with its first offset, and the log end offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEpochs {
-    /// The epoch and end offset just before the log start. That record exists only in a snapshot.
+    /// The epoch and end offset of the last record before the log start offset. That record is no longer in the log;
+    /// only a snapshot covers it.
     epoch_before_start: EpochEnd,
     epoch_starts: Vec<(LeaderEpoch, Offset)>,
     end: Offset,
@@ -103,11 +104,13 @@ impl LogEpochs {
         self.epoch_starts.retain(|(_, start)| *start < end);
     }
 
-    /// Records that the log start offset advanced to `floor`.
+    /// Records that the log start offset advanced to `floor.end`. `floor.epoch` is the epoch of the last record that
+    /// was deleted.
     pub(crate) fn advance_start(&mut self, floor: EpochEnd) {
         if floor.end > self.epoch_before_start.end {
             self.epoch_before_start = floor;
-            // An epoch that spans the floor is represented by the floor itself.
+            // An epoch that began before the new log start offset needs no entry, because `epoch_before_start` now
+            // describes it.
             self.epoch_starts.retain(|(epoch, start)| *start >= floor.end && *epoch > floor.epoch);
         }
     }
@@ -142,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn epoch_ends_at_next_epoch_and_truncation_removes_epochs() {
+    fn epoch_end_is_start_of_next_epoch_before_and_after_truncation() {
         let mut log = epochs();
         assert_eq!(log.epoch_end(LeaderEpoch(0)), end(-1, 0));
         assert_eq!(log.epoch_end(LeaderEpoch(1)), end(1, 5));
@@ -155,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn trimmed_log_remembers_the_epoch_before_its_start() {
+    fn epoch_before_log_start_is_retained_when_log_start_advances() {
         let mut log = epochs();
         log.advance_start(end(1, 3));
         assert_eq!((log.epoch_end(LeaderEpoch(1)), log.last_epoch_end()), (end(1, 5), end(4, 9)));

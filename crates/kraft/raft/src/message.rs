@@ -48,7 +48,7 @@ pub enum Response {
 /// A change to the voter set. Only one is in progress at a time (KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VoterChange {
-    /// AddRaftVoter.
+    /// Adds a voter, as requested by AddRaftVoter.
     Add {
         /// The new voter.
         voter: Voter,
@@ -56,7 +56,7 @@ pub enum VoterChange {
         /// (KIP-1186).
         ack_when_committed: bool,
     },
-    /// RemoveRaftVoter.
+    /// Removes a voter, as requested by RemoveRaftVoter.
     Remove {
         /// The voter's id.
         node: NodeId,
@@ -81,7 +81,7 @@ pub enum VoterChangeOutcome {
     Done,
     /// This node is not the leader. If it lost leadership during the change, the change may still take effect.
     NotLeader,
-    /// An earlier change, or the leader's election, is not committed yet.
+    /// An earlier voter change is not committed yet, or the leader has not yet committed a record of its own epoch.
     ChangePending,
     /// The new voter has not caught up with the leader.
     NotCaughtUp,
@@ -104,8 +104,8 @@ pub struct VoteRequest {
     pub epoch: LeaderEpoch,
     /// The candidate's metadata directory.
     pub directory_id: Uuid,
-    /// The expected directory ID of the recipient. A node with a different directory is no longer that voter, because
-    /// it may have lost its vote.
+    /// The directory ID that the candidate expects the recipient to have. A recipient with a different directory ID
+    /// must not act as that voter, because its disk was replaced and it may have lost the record of its earlier vote.
     pub voter_directory_id: Uuid,
     /// The last epoch and end offset of the candidate's log.
     pub log_end: EpochEnd,
@@ -122,7 +122,7 @@ pub struct VoteResponse {
     pub leader: Option<NodeId>,
     /// Whether the candidate gets the vote.
     pub granted: bool,
-    /// Copied from the request.
+    /// Whether this responds to a pre-vote. Copied from the request.
     pub pre_vote: bool,
 }
 
@@ -154,7 +154,7 @@ pub struct FetchRequest {
 /// The response to a [`FetchRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchResponse {
-    /// Copied from the request.
+    /// The correlation ID of the fetch request.
     pub correlation: u64,
     /// The responder's epoch.
     pub epoch: LeaderEpoch,

@@ -1,14 +1,15 @@
-//! The Raft state machine of one quorum node: its role, log end offset and high watermark, and the actions that its
-//! server must perform.
+//! The Raft state machine of one quorum node: its role, log end offset and high watermark, and the actions that the
+//! server running it must perform.
 //!
 //! Invariants:
 //! - A vote or a higher epoch is on disk before any message that depends on it is sent.
-//! - The high watermark counts only records that voters have on disk, and advances only once a record of the leader's
-//!   own epoch is below it.
+//! - The high watermark counts only records that voters have on disk, and advances only once it would cover a record of
+//!   the leader's own epoch.
 //! - A replica truncates its log only where the leader reports that the logs diverge.
 //!
-//! `election` has the role transitions, `replication` handles replication, and `membership` handles voter changes. The
-//! state machine does not store batches: the server reads the ones that an [`Output::RespondWithRecords`] requests.
+//! `election` implements role transitions, `replication` implements fetching, and `membership` implements voter
+//! changes. The state machine does not store batches. It emits [`Output::RespondWithRecords`], and the server reads the
+//! batches from the log.
 
 mod election;
 mod membership;
@@ -26,11 +27,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
-/// The highest epoch that a peer's request can move this node to in one step. The epoch is stored on disk and never
-/// decreases, so a value near `i32::MAX` would leave none for later elections.
+/// The highest epoch that a peer's request can make this node jump to. The epoch is persisted and never decreases, so
+/// accepting a value near `i32::MAX` would leave no epochs for later elections.
 const REQUEST_EPOCH_MAX: i32 = i32::MAX / 2;
-/// Like [`REQUEST_EPOCH_MAX`], for responses. It is higher so that a new node can join a quorum that has passed that
-/// limit.
+/// The highest epoch that a peer's response can make this node jump to. It is higher than [`REQUEST_EPOCH_MAX`] so that
+/// a new node can still join a quorum whose epoch has grown past that limit.
 const RESPONSE_EPOCH_MAX: i32 = i32::MAX / 4 * 3;
 
 /// Maximum number of delayed fetches on a leader, one per replica. Further fetches get an immediate response.
@@ -51,8 +52,8 @@ pub struct QuorumTimeouts {
     pub fetch_wait: Duration,
     /// Backoff after an unusable response, before the next request.
     pub retry_backoff: Duration,
-    /// Delay between successive voters' elections once the leader is known to be gone, so that candidates rarely start
-    /// at the same time.
+    /// When the leader is known to be gone, each voter starts its election this much later than the previous voter, so
+    /// that two voters rarely become candidates at the same time.
     pub election_stagger: Duration,
 }
 
@@ -79,8 +80,8 @@ impl Default for QuorumTimeouts {
 /// The configuration of a node of the quorum.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node's ID, directory ID and endpoints, whether or not it is a voter. If the endpoints are empty, those in
-    /// the voters record are left unchanged.
+    /// This node's ID, directory ID and endpoints, whether or not it is a voter. If no endpoints are given, the node's
+    /// endpoints in the voters record are left unchanged.
     pub local_replica: Voter,
     /// The initial voters, from the configuration or from `format`. The log may override them.
     pub voters: VoterSet,
@@ -133,8 +134,8 @@ pub enum Output {
     Persist(ElectionState),
     /// Append these batches to the log. Their offsets and epochs are set.
     Append(Vec<u8>),
-    /// Truncate the log to this offset and sync it before the next action. A sync that started earlier must no longer
-    /// be reported as [`RaftInput::Durable`].
+    /// Truncate the log to this offset and sync it before the next action. If a sync started before the truncation, do
+    /// not report its completion as [`RaftInput::Durable`].
     Truncate(Offset),
     /// Send a request. Its response comes back as [`RaftInput::Response`].
     SendRequest {
@@ -245,8 +246,8 @@ pub struct Quorum {
     high_watermark: Offset,
     /// The high watermark in the leader's last response. The local log may still end below it.
     leader_high_watermark: Offset,
-    /// The start offset of the epoch that this node leads. Earlier records are committed only together with the record
-    /// at this offset.
+    /// The offset of the first record of the epoch that this node leads. Records from earlier epochs count as committed
+    /// only once the record at this offset is committed.
     epoch_start: Offset,
     rng: SeededRng,
     now: Monotonic,
@@ -254,8 +255,9 @@ pub struct Quorum {
     correlation: u64,
     /// The number of leader discovery attempts so far.
     discovery_attempts: usize,
-    /// Whether this observer must run for election. A candidate treats it as a voter, based on a record that this node
-    /// lacks, but the candidate's log is behind this node's. Only this node can then win.
+    /// Whether this node must run for election although it considers itself an observer. Set when a candidate asks for
+    /// this node's vote, based on a voters record that this node lacks, and the candidate's log is behind this node's
+    /// log. The candidate cannot get the vote, so only this node can win.
     must_start_election: bool,
     /// The last leader that responded to this node, and the time of the last message from it.
     last_leader: Option<(NodeId, Monotonic)>,
@@ -360,7 +362,8 @@ impl Quorum {
         }
     }
 
-    /// Returns whether this node may adopt a peer's epoch. Above `limit`, epochs advance only one at a time.
+    /// Returns whether this node may adopt a peer's epoch. An epoch above `limit` is accepted only if it is at most one
+    /// higher than this node's epoch.
     fn is_acceptable_epoch(&self, epoch: LeaderEpoch, limit: i32) -> bool {
         epoch.0 <= limit.max(self.state.epoch.0.saturating_add(1))
     }
@@ -461,7 +464,8 @@ impl Quorum {
         &self.log
     }
 
-    /// Records the latest snapshot. If `floor` is set, the log now starts at that snapshot's end offset.
+    /// Records that `newest` is the latest snapshot. If `floor` is set, the log now starts at the end offset of the
+    /// `floor` snapshot.
     pub fn on_snapshot(&mut self, newest: SnapshotId, floor: Option<SnapshotId>) {
         self.snapshot = self.snapshot.max(Some(newest));
         // A snapshot contains only committed records.
@@ -585,7 +589,7 @@ impl Quorum {
         };
         let mut ends: Vec<Offset> = self.voter_states.iter().map(end_of).collect();
         ends.sort_unstable();
-        // The offsets are sorted, so a majority of voters has reached this one.
+        // The voters' synced offsets are sorted, so a majority of voters has reached the offset at this index.
         let committed = ends[(ends.len() - 1) / 2];
         let has_own_record = committed > self.epoch_start || self.has(InjectedBug::CommitsEarlierEpochs);
         if has_own_record && committed > self.high_watermark {

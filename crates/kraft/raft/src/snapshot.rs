@@ -16,7 +16,7 @@ const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 pub struct SnapshotId {
     /// The offset after the last record that the snapshot covers.
     pub end_offset: Offset,
-    /// The leader epoch of that record.
+    /// The leader epoch of the last record that the snapshot covers.
     pub epoch: LeaderEpoch,
 }
 
@@ -188,7 +188,7 @@ mod tests {
     use types::{LeaderEpoch, Offset, Timestamp};
 
     #[test]
-    fn snapshot_round_trips_and_truncated_snapshot_is_rejected() {
+    fn snapshot_round_trips_unless_its_footer_is_missing() {
         let id = SnapshotId { end_offset: Offset(12), epoch: LeaderEpoch(3) };
         let voters = Voters { voters: vec![] };
         let mut writer = SnapshotWriter::new(id, Timestamp(8), Timestamp(9), Some(&voters));

@@ -29,8 +29,8 @@ impl VoterSet {
         (self.kraft_version > 0).then(|| Voters { voters: self.voters.values().cloned().collect() })
     }
 
-    /// Returns whether a replica is a voter. A replica with a different directory ID is not, because it lacks the
-    /// voter's data.
+    /// Returns whether the replica with this node ID and directory ID is a voter. A replica with a voter's node ID but
+    /// a different directory ID is not a voter, because it lacks that voter's data.
     #[must_use]
     pub fn has(&self, node: NodeId, directory_id: Uuid) -> bool {
         let known = self.voters.get(&node).map(|voter| voter.directory_id);
@@ -41,8 +41,8 @@ impl VoterSet {
 /// The voters at each offset of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterHistory {
-    /// Each voter set with the offset of its record. The first set predates the log; its offset is the last one at
-    /// which it is known to apply.
+    /// Each voter set with the offset of the record that defined it. The first set comes from a snapshot or the
+    /// configuration, not from a log record, so its offset is the last offset at which it is known to apply.
     sets: Vec<(Offset, VoterSet)>,
 }
 
@@ -123,7 +123,8 @@ impl VoterHistory {
         self.sets.truncate(retained.max(1));
     }
 
-    /// Drops the voter sets that were superseded below `end`, where the log can no longer be truncated.
+    /// Drops the voter sets that a later set replaced before offset `end`. They are no longer needed for rollback,
+    /// because the log cannot be truncated below `end`.
     pub(crate) fn prune_before(&mut self, end: Offset) {
         let replaced = self.sets.partition_point(|(offset, _)| *offset < end).saturating_sub(1);
         self.sets.drain(..replaced);
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn latest_voters_record_applies_until_truncated() {
+    fn latest_voters_record_applies_until_truncation_removes_it() {
         let fixed = VoterSet { kraft_version: 0, ..VoterSet::from_voters_record(voters(&[1])) };
         let mut history = VoterHistory::new(Offset::NONE, fixed.clone());
         assert_eq!((history.latest(), history.latest().record()), (&fixed, None));

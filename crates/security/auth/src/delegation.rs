@@ -27,7 +27,8 @@ impl TokenKey {
         hmac::sign(&self.0, token_id.as_bytes()).as_ref().to_vec()
     }
 
-    /// Returns whether `secret` is the token's HMAC. Runs in constant time (S36).
+    /// Returns whether `secret` is the token's HMAC. Runs in constant time to prevent timing attacks (S36 in
+    /// `docs/internals/attacks.md`).
     #[must_use]
     pub fn verify_hmac(&self, token_id: &str, secret: &[u8]) -> bool {
         hmac::verify(&self.0, token_id.as_bytes(), secret).is_ok()
@@ -37,7 +38,8 @@ impl TokenKey {
     #[must_use]
     pub fn credential(&self, hash: ScramHash, token_id: &str) -> ScramCredential {
         let password = STANDARD.encode(self.token_hmac(token_id));
-        // Any salt works as long as it is unique per token. No token ID starts with this prefix.
+        // The salt only needs to be unique per token. No token ID starts with `salt:`, so the salt never equals the
+        // HMAC of a real token.
         let mut salt = self.token_hmac(&format!("salt:{token_id}"));
         salt.truncate(SALT_BYTES);
         let rounds =
@@ -63,8 +65,9 @@ mod tests {
         assert_eq!(STANDARD.encode(key.token_hmac(id)), secret);
     }
 
+    /// Covers attack S36 of `docs/internals/attacks.md`.
     #[test]
-    fn s36_hmac_is_bound_to_one_token_and_one_key() {
+    fn token_hmac_is_rejected_for_another_token_id_or_secret_key() {
         let key = TokenKey::new(&Secret::new("key"));
         let secret = key.token_hmac("one");
         assert!(key.verify_hmac("one", &secret));

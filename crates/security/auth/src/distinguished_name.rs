@@ -35,7 +35,8 @@ fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok().map(|(_, certificate)| certificate)
 }
 
-/// Formats a name as Java does. The library's own format uses a different order and does not escape.
+/// Formats a distinguished name as Java does. The X.509 parser's own format cannot be used, because it orders the
+/// attributes differently and does not escape special characters.
 fn format_name(name: &X509Name<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for relative_name in name.iter() {

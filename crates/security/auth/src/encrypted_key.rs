@@ -1,7 +1,8 @@
 //! Decrypts password-protected PKCS #8 keys, as they appear in PEM files and JKS stores.
 //!
-//! The `pkcs8` crate implements PBES2 (RFC 8018). Two older schemes are added here because it lacks them:
-//! PBE-SHA1-3DES (RFC 7292), which Kafka's users need for PEM keys on older JDKs, and the scheme of JKS.
+//! The `pkcs8` crate implements PBES2 (RFC 8018). This module adds two older encryption schemes that the crate lacks:
+//! PBE-SHA1-3DES (RFC 7292), which Kafka users need for PEM keys on older JDKs, and the proprietary scheme used in JKS
+//! stores.
 
 use crate::secret::Secret;
 use cbc::cipher::block_padding::Pkcs7;
@@ -14,7 +15,8 @@ use ring::digest;
 use subtle::ConstantTimeEq;
 use types::ConfigError;
 
-/// More iterations would only delay startup: keytool uses 10,000, and openssl up to 600,000.
+/// Maximum number of key derivation iterations, so that a key file cannot stall startup. For comparison, keytool uses
+/// 10,000 and openssl uses up to 600,000.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
 const JKS_KEY_PROTECTOR_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");

@@ -130,7 +130,7 @@ mod tests {
                          password=\"a;b=\\\"c\\\\\"\n user_admin='x y' user_alice=bare ;\n";
 
     #[test]
-    fn parses_example_from_kafka_documentation() {
+    fn jaas_config_example_from_kafka_documentation_is_parsed() {
         let module = parse_login_module(PLAIN_JAAS_CONFIG).expect("the JAAS config should parse");
         assert_eq!(module.simple_class_name(), "PlainLoginModule");
         assert_eq!(module.option("password"), Some("a;b=\"c\\"));

@@ -1,7 +1,7 @@
 //! Key stores and trust stores in the formats that Kafka supports: PEM, PKCS #12 and JKS.
 //!
-//! The format is detected from the first bytes of the file, as in Java, which has long written PKCS #12 to files named
-//! `.jks`.
+//! As in Java, the format is detected from the first bytes of the file, because Java has long written PKCS #12 data to
+//! files named `.jks`.
 
 mod jks;
 mod pem;

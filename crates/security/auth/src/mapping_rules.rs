@@ -78,7 +78,8 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
         Some(b'U') => (CaseConversion::Upper, &rest[1..]),
         _ => (CaseConversion::Preserve, rest),
     };
-    // Java's regexes support more, such as lookahead, but can take unbounded time (S35).
+    // This regex engine runs in linear time. Java's engine supports more syntax, such as lookahead, but a crafted name
+    // can make it run for an unbounded time (S35 in `docs/internals/attacks.md`).
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
     let pattern = compiled.map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
     Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
@@ -134,7 +135,7 @@ mod tests {
 
     /// The examples of KIP-371.
     #[test]
-    fn kip_371_example_rules() {
+    fn example_rules_from_kip_371_map_names_as_documented() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/, RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L, \
                      RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/L, DEFAULT";
         let is = |name: &str, expected: &str| assert_eq!(map_name(rules, name).as_deref(), Some(expected), "{name}");
@@ -152,9 +153,10 @@ mod tests {
         assert_eq!(map_name(r"RULE:^CN=(.)(.*)$/$11\/\$$9/", "CN=ab").as_deref(), Some("a1/$"));
     }
 
-    /// S35: a pattern runs in linear time and must match the whole name.
+    /// A mapping rule's pattern must match the whole name and run in linear time (S35 in `docs/internals/attacks.md`).
+    /// Covers attack S35 of `docs/internals/attacks.md`.
     #[test]
-    fn s35_crafted_name_neither_matches_nor_backtracks() {
+    fn crafted_name_cannot_cause_partial_match_or_regex_backtracking() {
         assert_eq!(map_name("RULE:CN=admin/admin/", "CN=admin,OU=guests"), None);
         assert_eq!(map_name("RULE:CN=admin/admin/", "O=x,CN=admin"), None);
         // A comma inside a value is escaped, so it does not end the value.

@@ -18,8 +18,8 @@ pub(crate) const INVALID_TOKEN_RESPONSE: &str = "{\"status\":\"invalid_token\"}"
 pub(crate) const ERROR_ACK: &[u8] = &[1];
 /// The separator between the parts of a client message.
 const SEPARATOR: char = '\u{1}';
-/// Maximum number of keys in a key set, well above what providers use. A token without a key ID is tried against every
-/// key.
+/// Maximum number of keys in a key set. The limit is needed because a token without a key ID is checked against every
+/// key, and it is well above what identity providers use.
 const KEYS_MAX: usize = 64;
 
 /// Builds the client's initial response.
@@ -55,9 +55,9 @@ pub struct BearerToken {
 /// A listener's token validation rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BearerValidator {
-    /// `sasl.oauthbearer.expected.audience`; any when empty.
+    /// The accepted audiences (`sasl.oauthbearer.expected.audience`). If empty, any audience is accepted.
     pub audiences: Vec<String>,
-    /// `sasl.oauthbearer.expected.issuer`; any when `None`.
+    /// The required issuer (`sasl.oauthbearer.expected.issuer`). If `None`, any issuer is accepted.
     pub issuer: Option<String>,
     /// `sasl.oauthbearer.clock.skew.seconds`.
     pub clock_skew_seconds: i64,
@@ -200,7 +200,8 @@ fn parse_jwk(key: &Value) -> Option<ProviderKey> {
     if text("use").is_some_and(|purpose| purpose != "sig") {
         return None;
     }
-    // Build an uncompressed point. Some providers omit leading zeros, although that is not allowed.
+    // Build an uncompressed elliptic curve point from the `x` and `y` coordinates. Pad each with zeros, because some
+    // providers omit leading zeros although the standard requires them.
     let point = |length: usize| {
         let pad = |part: Vec<u8>| Some([vec![0; length.checked_sub(part.len())?], part].concat());
         Some([vec![4], pad(bytes("x")?)?, pad(bytes("y")?)?].concat())
@@ -216,7 +217,8 @@ fn parse_jwk(key: &Value) -> Option<ProviderKey> {
 }
 
 impl PublicKeyMaterial {
-    /// Verifies a signature. The algorithm must match the key type, so a key is never used as a shared secret.
+    /// Verifies a signature. The algorithm must match the key type, so that an attacker cannot have a public key used
+    /// as an HMAC secret.
     fn verify_signature(&self, algorithm: &str, signed: &[u8], tag: &[u8]) -> bool {
         let by_point = |algorithm, point: &[u8]| UnparsedPublicKey::new(algorithm, point).verify(signed, tag).is_ok();
         match self {

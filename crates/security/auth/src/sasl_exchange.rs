@@ -29,7 +29,7 @@ pub trait CredentialStore {
     /// Returns a fresh nonce of printable characters without commas.
     fn new_nonce(&self) -> String;
 
-    /// Returns the node's secret, used to derive salts for unknown users.
+    /// Returns the node's secret, from which fake SCRAM salts are derived so that unknown users look like real ones.
     fn node_secret(&self) -> &[u8];
 }
 
@@ -79,7 +79,7 @@ pub enum SaslStep {
 #[derive(Debug)]
 pub struct SaslServer {
     mechanism: Mechanism,
-    /// The username, if the enclosing protocol has already provided it.
+    /// The username, if the application protocol sent it before the SASL exchange began, as Postgres does.
     preset_username: Option<String>,
     state: State,
 }
@@ -198,7 +198,8 @@ impl SaslServer {
 }
 
 impl AuthenticationFailure {
-    /// Returns this error if `message` is the one-byte acknowledgment, and a generic credentials error otherwise.
+    /// Returns `self` if `message` is the one-byte reply with which a client acknowledges an OAUTHBEARER error.
+    /// Otherwise returns a generic "invalid credentials" failure.
     fn unless_malformed_ack(self, message: &[u8], mechanism: Mechanism) -> AuthenticationFailure {
         if message == oauth_bearer::ERROR_ACK {
             self
@@ -211,7 +212,8 @@ impl AuthenticationFailure {
 fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStep, AuthenticationFailure> {
     let plain::Message { authorization_id, user, password } =
         plain::parse(message).map_err(AuthenticationFailure::with_message)?;
-    // S26: the client cannot distinguish an unknown user from a wrong password.
+    // An unknown user and a wrong password produce the same failure, so a client cannot learn which users exist (S26 in
+    // `docs/internals/attacks.md`).
     if !accounts.is_password(user, &Secret::new(password)) {
         return Err(AuthenticationFailure::with_message("Authentication failed: Invalid username or password"));
     }

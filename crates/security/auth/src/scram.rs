@@ -115,8 +115,8 @@ impl ScramCredential {
         Self { salt, stored_key, server_key: hash.compute_hmac(salted, b"Server Key"), iterations }
     }
 
-    /// Returns a fake credential for an unknown user, which no password matches. The salt is stable per username, so an
-    /// attacker cannot distinguish it from a real one (S29).
+    /// Returns a fake credential for an unknown user. No password matches it. The same username always gets the same
+    /// salt, so an attacker cannot tell the fake credential from a real one (S29 in `docs/internals/attacks.md`).
     pub(crate) fn for_unknown_user(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
         let derive = |label: &str| hash.compute_hmac(secret, format!("{label}:{user}").as_bytes());
         let mut salt = derive("salt");
@@ -133,7 +133,7 @@ pub(crate) const SALT_BYTES: usize = 16;
 pub(crate) struct ClientFirst {
     /// The GS2 header: `n,,` or `n,a=NAME,`.
     header: String,
-    /// The message without its header, which the proof covers.
+    /// The client-first message without its GS2 header. The client's proof is computed over this text.
     client_first_bare: String,
     pub(crate) authorization_id: String,
     pub(crate) user: String,
@@ -143,8 +143,8 @@ pub(crate) struct ClientFirst {
 }
 
 impl ClientFirst {
-    /// Parses the message of a client whose username is already known. Accepts the `y` flag, with which a client says
-    /// that it supports channel binding but was not offered it.
+    /// Parses the client-first message of a client whose username is already known. Accepts the GS2 flag `y`, which
+    /// means that the client supports channel binding but believes that the server does not.
     pub(crate) fn parse_for_user(user: &str, message: &[u8]) -> Option<ClientFirst> {
         let text = std::str::from_utf8(message).ok()?;
         let bare = text.strip_prefix("n,,").or_else(|| text.strip_prefix("y,,"))?;
@@ -209,8 +209,8 @@ impl ScramChallenge {
         self.message.as_bytes()
     }
 
-    /// Returns whether this is the client-final message of librdkafka before 2.6.1, which repeats a nonce. Kafka has
-    /// rejected it since version 4 (CVE-2024-56128).
+    /// Returns whether `message` is a client-final message from librdkafka before 2.6.1, which repeats the client
+    /// nonce. Kafka has rejected such messages since version 4 (CVE-2024-56128).
     pub(crate) fn is_from_old_librdkafka(&self, message: &[u8]) -> bool {
         let nonce = format!(",r={}{},", self.client_first.nonce, self.nonce);
         std::str::from_utf8(message).is_ok_and(|text| text.contains(&nonce))
@@ -307,7 +307,8 @@ impl Client {
         let nonce = parts.next()?.strip_prefix("r=")?;
         let salt = STANDARD.decode(parts.next()?.strip_prefix("s=")?).ok()?;
         let iterations = parts.next()?.strip_prefix("i=")?.parse().ok()?;
-        // The server must extend the nonce, or an old exchange could be replayed.
+        // The server must append its own nonce to the client's nonce. Otherwise an attacker could replay an earlier
+        // exchange.
         (nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce)).then_some((nonce, salt, iterations))
     }
 }

@@ -106,7 +106,7 @@ words! {
     Pattern {
         /// Matches the exact name, or every name if it is `*`.
         Literal = 3, "LITERAL";
-        /// Matches names that start with it (KIP-290). `*` has no special meaning.
+        /// Matches resource names that start with the ACL's resource name (KIP-290). `*` has no special meaning.
         Prefixed = 4, "PREFIXED";
     }
 }
@@ -216,7 +216,8 @@ impl fmt::Display for Principal<'_> {
     }
 }
 
-/// An ACL binding: allows or denies a principal, from a host, an operation on matching resources.
+/// An ACL binding. It allows or denies one operation on matching resources, for a principal that connects from a given
+/// host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {
     /// The type of the resources.
@@ -231,7 +232,7 @@ pub struct Acl {
     pub host: Box<str>,
     /// The operation.
     pub operation: Operation,
-    /// Whether it is allowed or denied.
+    /// Whether the ACL allows or denies the operation.
     pub permission: Permission,
 }
 

@@ -51,7 +51,7 @@ pub struct Action<'a> {
 pub enum AuthorizationReason<'a> {
     /// The principal is in `super.users`.
     SuperUser,
-    /// This ACL matched.
+    /// The result was decided by the given matching ACL.
     Acl(&'a Acl),
     /// The resource has ACLs, but none allows the action.
     NoAllowingAcl,
@@ -124,8 +124,9 @@ impl Authorizer {
         }
     }
 
-    /// Returns whether the principal may perform the operation on at least one resource of this type, existing or not
-    /// (KIP-679). An idempotent producer must be able to write to some topic.
+    /// Returns whether the principal may perform the operation on at least one resource of this type, whether or not
+    /// that resource exists (KIP-679). Used to authorize idempotent producers, which need write access to at least one
+    /// topic.
     #[must_use]
     pub fn allows_any(
         &self,
@@ -134,7 +135,8 @@ impl Authorizer {
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        // As in Kafka, a name that is unlikely to have an ACL probes the default result.
+        // As in Kafka, first authorize a placeholder name that is unlikely to have an ACL of its own. This tests
+        // whether the operation is allowed by default.
         let nameless = Action { principal, host, operation, resource: Resource { resource_type, name: "hardcode" } };
         self.authorize(&nameless).is_allowed || self.index_by_type[&resource_type].allows_any(&nameless)
     }
@@ -157,7 +159,8 @@ fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
     (acl.operation == Operation::All || acl.operation == action.operation || is_implied) && rule.host.has(action.host)
 }
 
-/// Returns whether allowing `granted` implies allowing `requested`. DENY ACLs imply nothing.
+/// Returns whether an ALLOW ACL for `granted` also allows `requested`, as READ allows DESCRIBE. Such implications do
+/// not apply to DENY ACLs.
 fn implies(granted: Operation, requested: Operation) -> bool {
     match requested {
         Operation::Describe => {
@@ -169,7 +172,7 @@ fn implies(granted: Operation, requested: Operation) -> bool {
 }
 
 impl Index {
-    /// Returns whether some ALLOW ACL is not overridden by DENY ACLs for all the names that it covers.
+    /// Returns whether at least one ALLOW ACL covers a resource name that no DENY ACL covers.
     fn allows_any(&self, action: &Action<'_>) -> bool {
         let rules = self
             .all
@@ -191,7 +194,8 @@ impl Index {
     }
 }
 
-/// Matches a rule's operation and host. Unlike normal authorization, no operation implies another.
+/// Returns whether a rule's host and operation match the action. Unlike in normal authorization, implied operations do
+/// not count: READ does not match DESCRIBE.
 fn rule_matches_exactly(rule: &AclRule, action: &Action<'_>) -> bool {
     let operation = rule.acl.operation;
     (operation == Operation::All || operation == action.operation) && rule.host.has(action.host)

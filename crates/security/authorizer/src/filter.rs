@@ -50,7 +50,7 @@ pub struct Filter {
     pub host: Option<Box<str>>,
     /// The operation.
     pub operation: Option<Operation>,
-    /// Whether it is allowed or denied.
+    /// The permission to match: ALLOW or DENY.
     pub permission: Option<Permission>,
 }
 

@@ -19,7 +19,8 @@ pub(crate) enum Host {
         /// Whether these are IPv4 addresses.
         is_v4: bool,
     },
-    /// A host name such as `localhost`. Kafka accepts it but compares it with addresses, so it never matches.
+    /// A host name such as `localhost`. Kafka accepts an ACL with a host name but compares the name with client IP
+    /// addresses, so the ACL never matches.
     Unmatchable,
 }
 
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn kafka_4_4_0_accepts_hosts_that_never_match() {
+    fn acl_host_name_is_accepted_but_never_matches_as_in_kafka() {
         for host in ["localhost", "::ffff:127.0.0.1"] {
             assert_eq!((Host::parse(host), Host::check(host)), (Host::Unmatchable, Ok(())), "{host}");
         }

@@ -44,7 +44,7 @@ impl RulesByPrincipal {
 #[derive(Clone, Debug)]
 struct PrefixRules {
     prefix: Box<str>,
-    /// The index of the longest other prefix that this one starts with.
+    /// The index of the longest other prefix in the sorted list that is itself a prefix of this entry's prefix.
     parent_prefix: Option<usize>,
     rules: RulesByPrincipal,
 }
@@ -82,8 +82,9 @@ impl Index {
 
     /// Returns the rules of every pattern that matches `name`.
     pub(crate) fn matching_rules<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a RulesByPrincipal> {
-        // Every string that sorts between a prefix of the name and the name also starts with that prefix. So the
-        // longest match is the last entry not greater than the name, or a prefix of that entry.
+        // Find the last prefix that sorts at or before `name`. The longest matching prefix is either that entry or a
+        // prefix of that entry, because every string that sorts between a prefix of `name` and `name` itself also
+        // starts with that prefix.
         let last = self.prefixed.partition_point(|known| *known.prefix <= *name).checked_sub(1);
         let mut at = longest_prefix(&self.prefixed, last, name);
         let prefixed = std::iter::from_fn(move || {

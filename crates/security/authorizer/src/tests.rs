@@ -44,8 +44,9 @@ fn is_allowed(authorizer: &Authorizer, principal: &str, operation: Operation, to
     authorizer.authorize(&Action { principal, host: HOST, operation, resource: Resource::topic(topic) }).is_allowed
 }
 
+/// Covers attack S38 of `docs/internals/attacks.md`.
 #[test]
-fn s38_deny_overrides_allow() {
+fn deny_acl_overrides_allow_acl_for_every_pattern_type() {
     let patterns = ["orders", "ord*", "*"];
     for denied in patterns {
         for allowed in patterns {
@@ -67,7 +68,7 @@ fn s38_deny_overrides_allow() {
 }
 
 #[test]
-fn allow_implies_describe_and_deny_implies_nothing() {
+fn allow_acl_implies_describe_but_deny_acl_does_not_deny_describe() {
     for operation in ["READ", "WRITE", "DELETE", "ALTER", "ALL"] {
         let allowed = authorizer_with(&[&format!("allow {ALICE} {operation} topic orders")]);
         assert!(is_allowed(&allowed, ALICE, Operation::Describe, "orders"), "{operation}");
@@ -90,8 +91,9 @@ fn star_is_a_wildcard_only_in_literal_patterns() {
     );
 }
 
+/// Covers attack S40 of `docs/internals/attacks.md`.
 #[test]
-fn s40_allow_everyone_applies_only_to_resources_without_acls() {
+fn allow_everyone_config_applies_only_to_resources_without_acls() {
     let acls = [acl("allow User:bob READ topic orders-*")];
     for (allow_if_no_acl, open) in [(false, false), (true, true)] {
         let authorizer = build_authorizer(&acls, allow_if_no_acl);
@@ -99,10 +101,10 @@ fn s40_allow_everyone_applies_only_to_resources_without_acls() {
     }
 }
 
-/// Observed in Kafka 4.4.0 with `allow.everyone.if.no.acl.found=true`: a prefixed ACL for one user denies all other
-/// users the topics that it covers, and no other topics.
+/// Observed in Kafka 4.4.0 with `allow.everyone.if.no.acl.found=true`: once a prefixed ACL exists for one user, all
+/// other users are denied access to the topics with that prefix. Other topics stay open to everyone.
 #[test]
-fn kafka_4_4_0_acl_for_one_user_denies_all_others() {
+fn acl_for_one_user_denies_other_users_despite_allow_everyone_config() {
     let authorizer = build_authorizer(&[acl("allow User:bob READ topic orders-*")], true);
     assert!(
         !is_allowed(&authorizer, ALICE, Operation::Read, "orders-1")
@@ -110,8 +112,9 @@ fn kafka_4_4_0_acl_for_one_user_denies_all_others() {
     );
 }
 
+/// Covers attack S42 of `docs/internals/attacks.md`.
 #[test]
-fn s42_super_users_must_match_exactly() {
+fn super_user_principal_must_match_exactly() {
     let authorizer = authorizer_with(&[]);
     assert!(is_allowed(&authorizer, "User:CN=a,O=b", Operation::Write, "t"), "commas are part of a name");
     for other in ["user:admin", "User:Admin", "User:admin ", "Group:admin"] {
@@ -139,7 +142,7 @@ fn client_host_must_match_the_acl() {
 
 /// Observed in Kafka 4.4.0: an ACL for `localhost` is accepted but never matches. `thalweg acl` warns about this.
 #[test]
-fn kafka_4_4_0_acl_with_host_name_never_matches() {
+fn acl_with_host_name_is_reported_as_never_matching() {
     let of_host = |host: &str| Acl { host: host.into(), ..acl("allow User:alice READ topic rides") };
     for (host, expected) in [("localhost", true), ("::ffff:127.0.0.1", true), ("127.0.0.1", false), ("*", false)] {
         assert_eq!(of_host(host).has_unmatchable_host(), expected, "{host}");
@@ -194,7 +197,7 @@ fn filters_match_as_in_kafka() {
 }
 
 #[test]
-fn new_acls_are_validated() {
+fn new_acl_with_invalid_name_principal_or_host_is_rejected() {
     let valid = acl("allow User:alice READ topic orders");
     assert_eq!(valid.check(), Ok(()));
     let rejected = [

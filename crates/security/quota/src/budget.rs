@@ -1,16 +1,19 @@
 //! A client's budget of bytes or request time, refilled at its per-second quota.
 //!
-//! Kafka counts in one-second samples and drops a whole sample once it is eleven seconds old. A client that sends at
-//! full speed then repeatedly gets ten seconds' worth at once and nothing for the next ten. Here the quota is spread
-//! evenly over every second. Only a request larger than one second's worth can use a ten-second burst, as in Kafka, and
-//! only if the client was idle before. That burst is borrowed, and is repaid with one sixth of the client's refill.
+//! Kafka measures usage in one-second samples and drops a whole sample once it is eleven seconds old. As a result, a
+//! client that sends at full speed repeatedly gets ten seconds of quota at once and then nothing for ten seconds. This
+//! module instead spreads the quota evenly over every second.
+//!
+//! A single request that exceeds one second of quota may still use a ten-second burst, as in Kafka, but only if the
+//! client was idle before. The burst is a loan: one sixth of each later refill goes toward repaying it.
 
 use std::time::Duration;
 use types::Monotonic;
 
-/// The most that an active client can accumulate: one second's worth.
+/// The cap on a client's balance, expressed as time: a client can save up at most one second of its quota.
 const MAX_BALANCE_DURATION: Duration = Duration::from_secs(1);
-/// The fraction of the refill that repays a loan, so that ten seconds' worth is repaid within a minute.
+/// The fraction of each refill that repays borrowed burst credit. At this rate, a burst of ten seconds of quota is
+/// repaid within a minute.
 const REPAYMENT_FRACTION: f64 = 1.0 / 6.0;
 
 /// A client's budget, in the unit of its quota.
@@ -18,7 +21,8 @@ const REPAYMENT_FRACTION: f64 = 1.0 / 6.0;
 pub struct QuotaBudget {
     /// The available balance. The client is throttled while it is negative.
     balance: f64,
-    /// The amount that one large request may borrow. Only an idle client regains it.
+    /// The amount that a request larger than the maximum balance may borrow without being throttled. Once used, it is
+    /// restored only while the client is idle.
     burst_credit: f64,
     /// The amount borrowed and not yet repaid.
     borrowed: f64,
@@ -28,7 +32,8 @@ pub struct QuotaBudget {
 }
 
 impl QuotaBudget {
-    /// Creates the budget of a new client, whose balance and credit total `span` worth of quota.
+    /// Creates a full budget for a new client. Its balance and burst credit add up to the amount that `quota` allows in
+    /// `span`.
     #[must_use]
     pub fn new_full(now: Monotonic, span: Duration, quota: f64) -> Self {
         let (most, burst_credit) = limits(span, quota);
@@ -55,7 +60,8 @@ impl QuotaBudget {
         let repaid = self.borrowed.min(earned * REPAYMENT_FRACTION);
         self.borrowed -= repaid;
         self.balance += earned - repaid;
-        // Surplus comes from idling. It first repays the loan, then restores the credit.
+        // A balance above the maximum means that the client has been idle. The excess first repays the borrowed amount
+        // and then restores the burst credit.
         let spare = (self.balance - most).max(0.0);
         self.balance -= spare;
         let repaid = self.borrowed.min(spare);
@@ -131,10 +137,10 @@ mod tests {
         }
     }
 
-    /// With requests of many seconds' worth, the first two pass immediately, and the first minute exceeds the quota by
-    /// at most one request.
+    /// When each request is worth several seconds of quota, the first two requests are sent immediately, and the total
+    /// for the first minute exceeds the quota by at most one request.
     #[test]
-    fn burst_is_repaid_within_a_minute() {
+    fn large_requests_exceed_first_minute_quota_by_at_most_one_request() {
         for amount in [3_000.0, 5_000.0, 10_000.0] {
             let sum: f64 = bytes_sent_per_second(amount, i64::MAX, 0)[..60].iter().sum();
             assert!((60_000.0 - amount..=60_000.0 + amount).contains(&sum), "{sum} by {amount}");
@@ -152,10 +158,11 @@ mod tests {
 
     /// Observed in Kafka 4.4.0: at 1,000 bytes per second, one request of 100,122 bytes is throttled for 90,122 ms.
     #[test]
-    fn kafka_4_4_0_large_request_gets_a_ten_second_burst() {
+    fn large_request_may_borrow_ten_seconds_of_quota_as_in_kafka() {
         let mut budget = QuotaBudget::new_full(at_ms(0), SPAN, QUOTA);
         assert_eq!(budget.spend(at_ms(0), SPAN, QUOTA, 100_122.0).as_millis(), 90_122);
-        // The credit can be used once, and is regained by idling.
+        // The burst credit is now used up, so the next large request is throttled. The credit returns after the client
+        // has been idle.
         assert_eq!(budget.spend(at_ms(91_000), SPAN, QUOTA, 2_000.0).as_secs(), 10);
         assert!(budget.spend(at_ms(200_000), SPAN, QUOTA, 10_000.0).is_zero());
     }

@@ -8,7 +8,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 use types::Monotonic;
 
-/// Maximum number of meters. Further clients share a single meter, so using many client IDs gains nothing (S47).
+/// Maximum number of meters. Clients beyond this limit share a single meter, so an attacker cannot evade quotas by
+/// using many client IDs (S47 in `docs/internals/attacks.md`).
 const MAX_METERS: usize = 50_000;
 
 /// The key of the overflow meter, shared by all clients beyond the limit.
@@ -51,13 +52,14 @@ impl QuotaMeters {
             self.budgets.retain(|_, budget| !budget.is_full(now));
         }
         let is_full = self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key);
-        // As in Kafka, the current sample does not count yet.
+        // As in Kafka, the allowed burst covers the quota window minus the sample that is still in progress.
         let span = self.window.duration().saturating_sub(self.window.sample_duration());
         let budget = self.budgets.entry(if is_full { (quota, OVERFLOW_SCOPE) } else { key });
         let budget = budget.or_insert_with(|| QuotaBudget::new_full(now, span, limit.quota));
         let wait = budget.spend(now, span, limit.quota, amount);
-        // Request time is only an estimate on a busy machine, so the throttle time is capped. Kafka caps it at one
-        // sample, with the result that a client whose lookups take half a second is never held to its quota.
+        // For request time quotas, cap the throttle time at the window length, because measured request time is only an
+        // estimate on a busy machine. Kafka's cap of one sample is too low: it never holds a client to its quota if the
+        // client's lookups take half a second each.
         if quota == Quota::RequestPercentage { wait.min(self.window.duration()) } else { wait }
     }
 
@@ -73,7 +75,8 @@ impl QuotaMeters {
         self.mutation_bucket(now, user, client_id, |bucket, span, quota| bucket.throttle_time(now, span, quota))
     }
 
-    /// Records created or deleted partitions and returns the throttle time.
+    /// Charges a number of created or deleted partitions to the client's controller mutation quota, and returns the
+    /// throttle time.
     pub fn record_mutations(&mut self, now: Monotonic, user: &str, client_id: &str, partitions: f64) -> Duration {
         self.mutation_bucket(now, user, client_id, |bucket, span, quota| {
             bucket.throttle_time(now, span, quota);
@@ -118,8 +121,9 @@ mod tests {
         meters
     }
 
+    /// Covers attack S47 of `docs/internals/attacks.md`.
     #[test]
-    fn s47_many_client_ids_share_their_users_quota() {
+    fn all_client_ids_of_a_user_share_the_user_quota() {
         let mut meters = meters(&[(EntityKind::User, Some("ann"))]);
         let mut produce = |client: &str| meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", client, 600.0);
         assert!(produce("one").is_zero());
@@ -130,14 +134,15 @@ mod tests {
     /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
     /// ms.
     #[test]
-    fn kafka_4_4_0_one_large_request_throttles_for_minutes() {
+    fn throttle_time_for_one_large_request_matches_kafka() {
         let mut meters = meters(&[(EntityKind::User, Some("ann"))]);
         let wait = meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", "one", 10_012.2);
         assert_eq!(wait.as_millis(), 90_122);
     }
 
+    /// Covers attack S47 of `docs/internals/attacks.md`.
     #[test]
-    fn s47_meter_count_is_bounded_and_overflow_is_still_throttled() {
+    fn clients_beyond_meter_limit_are_throttled_through_one_shared_meter() {
         let mut meters = meters(&[(EntityKind::ClientId, None)]);
         let mut waits = 0;
         for client in 0..MAX_METERS + 10 {
@@ -154,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_mutation_buckets_make_room_for_new_clients() {
+    fn idle_mutation_quota_buckets_are_evicted_when_the_limit_is_reached() {
         let mut table = Table::default();
         table.set(&[(EntityKind::ClientId, None)].into_iter().collect(), "controller_mutation_rate", 1.0);
         let mut meters = QuotaMeters::new(WINDOW, WINDOW);

@@ -48,8 +48,8 @@ impl Rate {
         }
     }
 
-    /// Returns how long to wait until the rate drops to `quota` per second. This is not capped at the window length:
-    /// one request can be worth minutes.
+    /// Returns how long to wait until the rate drops to `quota` per second. The result is not capped at the window
+    /// length, because one large request can use several minutes of quota.
     pub fn throttle_time(&mut self, now: Monotonic, window: Window, quota: f64) -> Duration {
         self.purge_old_samples(now, window);
         let Some((started_at, _)) = self.samples.front() else { return Duration::ZERO };
@@ -75,8 +75,9 @@ fn age_ms(now: Monotonic, started_at: Monotonic) -> i64 {
     i64::try_from(now.since(started_at).as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Returns the time by which the sum is divided. It is at least the length of all completed samples; otherwise a
-/// client's first request would look like a spike.
+/// Returns the duration in ms by which the recorded total is divided to get the rate. The duration is at least the
+/// window length minus one sample. Otherwise a client's first request would be divided by a very short time and look
+/// like a spike.
 fn effective_window_ms(elapsed_ms: i64, window: Window) -> i64 {
     let sample_ms = i64::from(window.sample_ms).max(1);
     let missing = (i64::from(window.num_samples) - 1 - elapsed_ms / sample_ms).max(0);
@@ -98,7 +99,7 @@ mod tests {
     /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
     /// ms.
     #[test]
-    fn kafka_4_4_0_one_large_request_throttles_for_minutes() {
+    fn throttle_time_for_one_large_request_matches_kafka() {
         let mut rate = Rate::default();
         rate.record(at_ms(0), WINDOW, 100_122.0);
         assert_eq!(rate.throttle_time(at_ms(0), WINDOW, 1_000.0).as_millis(), 90_122);

@@ -193,9 +193,10 @@ mod tests {
         }
     }
 
-    /// Observed in Kafka 4.4.0: the user's quota takes precedence over that of the default user with the client ID.
+    /// Observed in Kafka 4.4.0: a quota for a specific user takes precedence over a quota for the default user combined
+    /// with a specific client ID.
     #[test]
-    fn kafka_4_4_0_user_quota_takes_precedence() {
+    fn user_quota_takes_precedence_over_default_user_with_client_id() {
         let mut table = Table::default();
         table.set(&entity(Some("ann"), None), "consumer_byte_rate", 1.0);
         table.set(&entity(Some("*"), Some("app")), "consumer_byte_rate", 2.0);

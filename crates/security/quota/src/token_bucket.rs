@@ -15,7 +15,7 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Creates a full bucket with the tokens earned in `span`.
+    /// Creates a full bucket, which holds as many tokens as `quota` adds during `span`.
     #[must_use]
     pub fn new_full(now: Monotonic, span: Duration, quota: f64) -> Self {
         Self { tokens: quota * span.as_secs_f64(), last_refill: now, full_at: now }
@@ -58,7 +58,7 @@ mod tests {
     /// Observed in Kafka 4.4.0: with `controller_mutation_rate=1`, a request creates 100 partitions, and the next
     /// creation is throttled.
     #[test]
-    fn kafka_4_4_0_any_remaining_tokens_allow_a_mutation_of_any_size() {
+    fn bucket_with_any_tokens_left_allows_a_mutation_of_any_size() {
         let mut bucket = TokenBucket::new_full(at_ms(0), SPAN, 1.0);
         assert!(bucket.throttle_time(at_ms(0), SPAN, 1.0).is_zero());
         bucket.consume(100.0);

@@ -101,7 +101,8 @@ fn check_request(service: &Service, path: &[&str], request: &Request) -> Result<
         }
         EndpointMatch::NotFound => return Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
     }
-    // Reject cross-site requests. The OIDC callback is exempt: it comes from the provider and is checked by its state.
+    // Reject cross-site requests. The OIDC callback is exempt, because it is a redirect from the identity provider and
+    // is validated by its `state` parameter.
     if path != ["login", "done"]
         && request.header("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none"))
     {
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_requests_are_read_only() {
+    fn offset_reset_plan_endpoint_is_classified_as_read_only() {
         assert!(is_read_only_endpoint(&["groups", "g", "plan"]) && is_read_only_endpoint(&["session"]));
         assert!(!is_read_only_endpoint(&["groups", "g", "offsets"]) && !is_read_only_endpoint(&["topics"]));
     }

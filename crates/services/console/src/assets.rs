@@ -75,7 +75,8 @@ mod tests {
         assert!(bytes <= 150 * 1024, "{bytes} bytes");
     }
 
-    /// The content security policy would block inline code and external URLs.
+    /// Assets must not contain inline code or external URLs, because the console's content security policy would block
+    /// them.
     #[test]
     fn assets_have_no_inline_code_or_external_urls() {
         for asset in ASSETS {

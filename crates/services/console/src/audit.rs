@@ -20,7 +20,8 @@ pub(crate) async fn get_audit_log(service: &Service, ctx: &UserContext, query: &
             "no audit log is configured: set `thalweg.audit.log` on a node and open that node's console",
         )
     })?;
-    // The audit log reveals as much about other users as the ACLs do.
+    // Require DESCRIBE on the cluster, as listing ACLs does, because the audit log reveals as much about other users as
+    // the ACLs do.
     if !ctx.admin.cluster_authorized_operations().await?.allow(Operation::Describe) {
         return Err(HttpError::new(403, format!("{} is not authorized to DESCRIBE the cluster", ctx.user)));
     }
@@ -56,7 +57,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn returns_complete_lines_newest_first() {
+    fn audit_log_reader_returns_only_complete_lines_newest_first() {
         let dir = test_util::TempDir::new("audit-log");
         let path = dir.join("audit.log");
         std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"").expect("the file should be written");
@@ -64,7 +65,8 @@ mod tests {
             newest_matching_lines(&read_end(&path, bytes_max).expect("the file should be readable"), "", 10)
         };
         assert_eq!(read(1_000), [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]);
-        // The 4 trailing bytes plus one 8-byte line, and one byte fewer or more.
+        // Reading 12 bytes covers exactly the 4-byte partial line and one complete 8-byte line. Also try one byte fewer
+        // and one byte more.
         assert_eq!([11, 12, 13].map(|bytes_max| read(bytes_max).len()), [0, 1, 1]);
         assert_eq!(
             newest_matching_lines("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice", 10),

@@ -77,8 +77,8 @@ pub(crate) async fn execute_reassignment(ctx: &UserContext, body: &Value) -> Han
     Ok(ok(&json!({"moved": moves.len()})))
 }
 
-/// Returns one section of a response, or its error message in its place, for example if the user is not authorized to
-/// see it.
+/// Returns the JSON for one section of a response. If the section could not be loaded, for example because the user is
+/// not authorized to see it, returns the error message instead.
 pub(crate) fn value_or_error(part: Result<Value, Error>) -> Value {
     part.unwrap_or_else(|error| json!({"error_message": error.to_string()}))
 }
@@ -107,7 +107,8 @@ fn log_dir(dir: &LogDirDescription) -> Value {
 }
 
 fn quorum(found: &QuorumDescription) -> Value {
-    // The leader reports the current time as its own last fetch time.
+    // The leader always reports itself as caught up at the current time, so the newest timestamp among the voters is
+    // the leader's current time.
     let newest = found.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(-1);
     let replica = |replica: &QuorumReplica| {
         let known = replica.last_caught_up_ms > 0 && newest > 0;

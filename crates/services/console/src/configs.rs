@@ -1,4 +1,5 @@
-//! Topic configs: each value, its source, and the value that would apply without it.
+//! Topic config endpoints. Each config is shown with its value, the source of the value, and the value that would apply
+//! if that source did not set it.
 
 use crate::UserContext;
 use crate::response::{HandlerResult, HttpError, ok};
@@ -12,7 +13,8 @@ pub(crate) async fn get_configs(ctx: &UserContext, topic: &str) -> HandlerResult
 }
 
 fn config(entry: &ConfigEntry) -> Value {
-    // The most specific source provides the value; the next one would apply without it.
+    // Find the value that would apply if the config were removed from its current source. That is the value from the
+    // next most specific source.
     let otherwise = entry.synonyms.iter().find(|synonym| synonym.source != entry.source);
     json!({
         "name": entry.name,

@@ -1,8 +1,8 @@
-//! Consumer lag computed from what any broker reports: committed offsets and log start and end offsets.
+//! Consumer lag computed from data that any Kafka broker reports: committed offsets and log start and end offsets.
 //!
-//! An offset difference is not a record count, because it includes transaction markers and compacted records. Every
-//! number here is therefore an upper bound, in the same format as the exact counts from a coordinator that provides
-//! them.
+//! The difference between two offsets overstates the number of records, because it includes transaction markers and
+//! records removed by compaction. Every lag computed here is therefore an upper bound. The output has the same format
+//! as the exact lag that some group coordinators report.
 
 use crate::response::HttpError;
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
@@ -154,7 +154,7 @@ mod tests {
     use super::{Lag, lag, lag_summary};
 
     #[test]
-    fn malformed_lag_is_an_error_not_a_missing_lag() {
+    fn malformed_lag_json_from_coordinator_returns_an_error() {
         assert!(matches!(lag_summary(None, None), Ok(None)));
         assert!(matches!(lag_summary(Some(r#"{"records": 7}"#), None), Ok(Some(lag)) if lag["records"] == 7));
         assert!(lag_summary(Some(r#"{"records""#), None).is_err());

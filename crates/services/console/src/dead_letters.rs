@@ -1,7 +1,9 @@
-//! Dead-letter records: records that an application failed to process, with headers that identify their source.
+//! Dead-letter records: records that an application failed to process, with headers that identify their source. This
+//! module does no I/O.
 //!
-//! This module does no I/O. Four frameworks write them: Kafka Connect, Spring, Kafka Streams, and the broker for share
-//! groups. A record that was redriven and failed again has duplicate headers, of which the last are the newest.
+//! Kafka Connect, Spring, Kafka Streams and the broker (for share groups) all write dead-letter records. A record that
+//! was redriven (sent back to its source topic) and failed again has several sets of these headers, and the last set is
+//! the newest.
 
 use crate::filter::Headers;
 
@@ -12,7 +14,8 @@ struct DeadLetterHeaderNames {
     topic: &'static str,
     partition: &'static str,
     offset: &'static str,
-    /// The header with the original timestamp, if the dead-letter record has a different one.
+    /// The name of the header that holds the original record's timestamp. `None` if the framework keeps that timestamp
+    /// on the dead-letter record itself.
     timestamp: Option<&'static str>,
     reason: &'static str,
 }
@@ -65,15 +68,16 @@ pub(crate) struct DeadLetterOrigin {
     pub(crate) topic: String,
     pub(crate) partition: Option<i32>,
     pub(crate) offset: Option<i64>,
-    /// Timestamp of the original record, if the dead-letter record carries the time of the failure.
+    /// The timestamp of the original record. Set only if the dead-letter record's own timestamp is the time of the
+    /// failure.
     pub(crate) timestamp: Option<i64>,
     /// The error message from the framework.
     pub(crate) reason: Option<String>,
 }
 
 impl DeadLetterOrigin {
-    /// Returns whether a redrive must read the original record. A share group's dead-letter record lacks the original
-    /// headers.
+    /// Returns whether the original record must be read in order to send it back to its source topic. This is the case
+    /// for share groups, whose dead-letter records lack the original headers.
     pub(crate) fn needs_original(&self) -> bool {
         self.framework == SHARE_GROUP
     }
@@ -81,7 +85,8 @@ impl DeadLetterOrigin {
 
 /// Returns the source of a record, or `None` if it is not a dead-letter record.
 pub(crate) fn parse_origin(headers: &Headers) -> Option<DeadLetterOrigin> {
-    // The framework whose headers come last is the one that dead-lettered it most recently.
+    // If the record has dead-letter headers from several frameworks, the last such header belongs to the most recent
+    // failure.
     let last = headers.iter().rev().find_map(|(name, _)| framework_for(name))?;
     let value = |name: &str| {
         let name = format!("{}{name}", last.prefix);
@@ -142,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn other_frameworks_use_text_headers() {
+    fn connect_streams_and_share_group_dead_letter_headers_are_parsed_as_text() {
         for (prefix, by) in [
             ("__connect.errors.", "Kafka Connect"),
             ("__streams.errors.", "Kafka Streams"),

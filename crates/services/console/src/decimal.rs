@@ -1,4 +1,5 @@
-//! Exact decimal comparison. As doubles, 9007199254740993 and 9007199254740992 would be equal.
+//! Exact comparison of decimal numbers. Comparing them as `f64` would treat 9007199254740993 and 9007199254740992 as
+//! equal.
 
 use std::cmp::Ordering;
 

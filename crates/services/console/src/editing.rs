@@ -23,7 +23,8 @@ pub(crate) fn to_editable_json(reader: &mut Reader, bytes: &[u8], header: Option
     let exact = schema.decode(&data, JsonForm::HumanReadableTagged).ok()?;
     let becomes_the_same =
         |json: &Value| encode(&schema, &data, json).is_ok_and(|again| is_same_data(&schema, &data, &again));
-    // Unions are easier to read without type names, provided that each value fits only one branch.
+    // Prefer the more readable JSON form that omits the type names of union values, but only if it encodes back to the
+    // same data.
     let plain = schema.decode(&data, JsonForm::HumanReadable).ok().filter(becomes_the_same);
     let is_lossless = plain.is_some() || becomes_the_same(&exact);
     Some(EditableJson { text: plain.unwrap_or(exact).to_string(), is_lossless })
@@ -50,7 +51,8 @@ pub(crate) fn encode_edited_json(
     let encoded = encoded.map_err(|Invalid(reason)| reason)?;
     match (header, wire::split_schema_id(like)) {
         (None, Some((id, _))) => Ok(wire::frame(id, &encoded)),
-        // The header also identifies the message type.
+        // A record header identifies both the schema and the Protobuf message type, so the data gets no schema ID
+        // prefix or message indexes.
         _ => Ok(match (&*schema, wire::read_message_indexes(&encoded)) {
             (Schema::Protobuf(_), Some((_, message))) => message.to_vec(),
             _ => encoded,
@@ -138,7 +140,8 @@ mod tests {
     fn unknown_protobuf_fields_are_reported_as_lossy() {
         let text = "syntax = \"proto3\"; message A { string a = 1; } message B { int64 b = 2; }";
         let mut reader = reader(SchemaType::Protobuf, text);
-        // The second message with b = 5, then the same message with an unknown field 9.
+        // `known` is the schema's second message type, `B`, with b = 5. The test then appends field 9, which is not in
+        // the schema.
         let known = wire::frame(7, &[wire::indexes(&[1]), vec![0x10, 5]].concat());
         let unknown = [known.clone(), vec![0x48, 1]].concat();
         assert!(to_editable_json(&mut reader, &known, None).expect("the message should decode").is_lossless);
@@ -148,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn different_data_is_detected() {
+    fn is_same_data_returns_false_when_a_field_value_differs() {
         let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("the schema should parse");
         let data = |id: i64| {
             encode(&schema, &[], &json!({"id": id, "note": null, "tags": {}}))

@@ -115,8 +115,8 @@ impl Filter {
     }
 }
 
-/// A substring that a record's raw bytes must contain for it to match. This prefilter skips most of a topic several
-/// times faster than decoding the records.
+/// A substring that a record's raw bytes must contain for the record to match the filter. Searching for the substring
+/// is several times faster than decoding records, so it lets a search skip most of a topic quickly.
 #[derive(Debug)]
 pub(crate) struct SubstringPrefilter {
     finder: Finder<'static>,
@@ -231,7 +231,7 @@ impl Test {
     fn prefilter(&self) -> Option<SubstringPrefilter> {
         match self {
             Test::Contains(finder) => Some(SubstringPrefilter { finder: (**finder).clone(), may_be_escaped: false }),
-            // A number has several textual forms, and may also be binary.
+            // Numbers get no prefilter, because an equal number can be written in several ways or stored in binary.
             Test::Compare(CompareOp::Equal, with) if !with.text.is_empty() && !with.is_number => {
                 Some(SubstringPrefilter { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
             }
@@ -267,7 +267,7 @@ impl Literal {
         Literal { text: text.to_owned(), is_number, integer: text.parse().ok().filter(|_| is_number) }
     }
 
-    /// Compares `text` with this literal, and returns the ordering of `text`.
+    /// Returns whether `text` is less than, equal to or greater than this literal.
     fn compare(&self, text: &[u8]) -> Ordering {
         let as_numbers =
             || Some(Decimal::parse(std::str::from_utf8(text).ok()?)?.compare(&Decimal::parse(&self.text)?));

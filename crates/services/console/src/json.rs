@@ -16,8 +16,8 @@ pub(crate) enum PathStep {
     Index(usize),
 }
 
-/// Calls `visit` with the text of each value at `path`. If the path does not index an array along the way, all of its
-/// elements are searched.
+/// Calls `visit` with the text of each value at `path`. When the path passes through an array without specifying an
+/// index, every element of the array is searched.
 pub(crate) fn select<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8])) {
     walk(json, path, visit, MAX_DEPTH);
 }
@@ -107,7 +107,7 @@ impl<'a> Cursor<'a> {
                 self.position += 1;
                 return Some(&self.text[start..self.position - 1]);
             }
-            // The escaped character may be a quote.
+            // Skip both the backslash and the next character, so that an escaped quote does not end the string.
             self.position += 2;
         }
     }
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_returned_verbatim() {
+    fn json_path_lookup_returns_the_original_text_of_each_value() {
         let json = r#" {"a" : 1.10, "b":{"a":[1,{"c":"x\"}"},{"c":null}]}, "a":2} "#;
         assert_eq!(find_all(json, &[name("a")]), ["1.10", "2"], "duplicate field names should all be found");
         assert_eq!(
@@ -211,7 +211,7 @@ mod tests {
 
     /// Masking relies on this scan, so it must find every field that a JSON parser finds.
     #[test]
-    fn finds_every_field_that_a_json_parser_finds() {
+    fn json_scan_finds_every_field_that_a_full_parser_finds() {
         fn collect_paths(
             value: &serde_json::Value,
             path: &mut Vec<PathStep>,

@@ -125,7 +125,7 @@ pub(crate) struct Service {
     sessions: RefCell<Sessions>,
     /// OIDC logins in progress.
     pending_logins: oidc::PendingLogins,
-    /// Per-user state, keyed by login.
+    /// The state of each logged-in user, keyed by login.
     user_contexts: RefCell<BTreeMap<String, Rc<UserContext>>>,
     /// The decoder for schema-encoded records.
     reader: RefCell<Reader>,
@@ -140,9 +140,10 @@ pub(crate) struct UserContext {
     user: Rc<User>,
     pub(crate) client: Client,
     pub(crate) admin: Admin,
-    /// Cached offset-based lag, which costs one request per group.
+    /// The cached lag of each group, computed from offsets. It is cached because computing it takes one request per
+    /// group.
     lag_cache: RefCell<Option<(Instant, Rc<consumer_lag::LagsByGroup>)>>,
-    /// Created when the user first produces a record.
+    /// The user's producer, created when the user first produces a record.
     producer: OnceCell<Producer>,
 }
 
@@ -173,7 +174,8 @@ impl Service {
             None => self.service_client().await?.clone(),
         };
         let mut desks = self.user_contexts.borrow_mut();
-        // Drop inactive users, which only this map still references.
+        // Drop the state of inactive users. A user is inactive if this map holds the only remaining reference to the
+        // user.
         desks.retain(|_, ctx| Rc::strong_count(&ctx.user) > 1);
         let admin = Admin::new(client.clone());
         let ctx =
@@ -199,7 +201,7 @@ impl Service {
                 self.has_schemas.set(has_others || state.highest_id(None) > 0);
                 *self.reader.borrow_mut() = Reader::new(state);
             }
-            // Records are then shown as raw bytes.
+            // Only log the failure. Without schemas, the console can still show records as raw bytes.
             Err(failure) => tracing::warn!(reason = failure.message(), "failed to load record schemas"),
         }
     }

@@ -9,7 +9,8 @@ use auth::Credentials;
 use http_server::{Body, Request, Response, ResponseWithHeaders};
 use tokio::time::Instant;
 
-/// Responds with a redirect to the next page. Errors are plain text, because a person reads them.
+/// Handles an OIDC login request and responds with a redirect to the next page. Errors are returned as plain text
+/// instead of JSON, because the browser shows them directly to the user.
 pub(crate) async fn handle_request(service: &Service, path: &[&str], request: &Request) -> ResponseWithHeaders {
     let Some(oidc) = &service.settings.oidc else {
         return Response::text(404, "no identity provider is configured: set one with --console-oidc").into();
@@ -61,7 +62,8 @@ async fn end(
     let missing = |name| HttpError::bad_request(format!("the identity provider's response has no `{name}`"));
     let state = query.get("state").ok_or_else(|| missing("state"))?;
     let code = query.get("code").ok_or_else(|| missing("code"))?;
-    // Prevents login CSRF: a link could otherwise log its victim in as an attacker, who then sees the victim's
+    // The `state` parameter must match the cookie set when this browser started the login. This prevents login CSRF, in
+    // which an attacker's link logs the victim in to the attacker's account so that the attacker can see the victim's
     // activity.
     if request.cookie(STATE_COOKIE) != Some(state) {
         return Err(HttpError::new(403, "this login was started in another browser"));

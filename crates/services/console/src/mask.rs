@@ -1,7 +1,8 @@
 //! Masks record fields for all users, regardless of their ACLs.
 //!
-//! This module does no I/O. Masking happens before any other processing, including searches, so that a search cannot
-//! guess masked values. If a field must be masked but the data is not JSON, all of it is masked.
+//! This module does no I/O. Records are masked before any other processing, including searches, so that a user cannot
+//! discover masked values by searching for guesses. If a rule names a field but the key or value is not JSON, the whole
+//! key or value is masked.
 
 use crate::json::{self, PathStep};
 use std::borrow::Cow;
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_masked_in_every_position() {
+    fn masking_rule_hides_every_occurrence_of_a_field() {
         let topic_masks =
             masks(&["customers:value.card", "cust*:value.who.email", "customers:header.user"]).for_topic("customers");
         let hidden = |json: &str| {

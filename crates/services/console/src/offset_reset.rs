@@ -1,6 +1,7 @@
-//! Group offset resets in two steps: a plan that previews the change, then its execution.
+//! Resets a group's offsets in two steps: one request returns a plan that previews the change, and a second request
+//! executes it.
 //!
-//! The plan includes the current offsets, so a second reset to those offsets undoes the first.
+//! The plan includes the group's current offsets, so you can undo a reset by resetting to those offsets.
 
 use crate::response::{self, HandlerResult, HttpError, ok};
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
@@ -119,7 +120,7 @@ async fn state(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>),
             });
             Ok((found.group_type == "share", blocked_reason))
         }
-        // A new group starts with the offsets that are set here.
+        // A group that does not exist can be reset. The reset creates the group with the given offsets.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok((false, None)),
         Err(error) => Err(error.into()),
     }
@@ -151,7 +152,7 @@ async fn selected_partitions(
     for name in named {
         match ctx.admin.describe_topic(name).await {
             Ok(topic) => partitions.extend(topic.partitions.iter().map(|one| (name.to_owned(), one.partition))),
-            // Offsets outlive their topic for a while.
+            // Skip deleted topics. A group's committed offsets can remain for a while after their topic is deleted.
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && topics.is_null() => {}
             Err(error) => return Err(error.into()),
         }
@@ -188,7 +189,7 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
     if !set.is_empty() {
         let commit = |offset| CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
         let offsets = set.into_iter().map(|(tp, offset)| (tp, commit(offset))).collect();
-        // If a member has joined since the check, the coordinator rejects this.
+        // If a member has joined the group since its state was checked, the coordinator rejects this commit.
         ctx.admin.commit_group_offsets(group, &offsets).await?;
     }
     if !removed.is_empty() {
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_targets_are_rejected() {
+    fn invalid_offset_reset_targets_are_rejected() {
         for to in
             [json!(null), json!("now"), json!({}), json!({"offset": -1}), json!({"offset": 1, "shift": 1}), json!(5)]
         {

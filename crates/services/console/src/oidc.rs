@@ -26,12 +26,12 @@ use tokio::time::Instant;
 
 /// The callback path that the provider redirects browsers to.
 pub(crate) const CALLBACK_PATH: &str = "/api/login/done";
-/// The cookie that holds a login's state. The callback is a cross-site redirect, so `SameSite=Strict` would withhold
-/// it.
+/// The name of the cookie that holds the OIDC `state` of a pending login. The cookie cannot use `SameSite=Strict`,
+/// because the browser would then omit it from the provider's cross-site redirect to the callback.
 pub(crate) const STATE_COOKIE: &str = "thalweg-console-login";
 /// Time limit for a login, long enough for users to find their second factor.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// Maximum number of pending logins. Unauthenticated clients can start them.
+/// Maximum number of pending logins. The limit is needed because unauthenticated clients can start logins.
 const MAX_PENDING_LOGINS: usize = 1_000;
 /// The assumed token lifetime if the provider does not specify one.
 const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(5 * 60);

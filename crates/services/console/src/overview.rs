@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 /// A disk is reported when its free fraction drops below this.
 const MIN_FREE_DISK_RATIO: f64 = 0.1;
-/// Maximum number of partitions with the same problem to list individually. More are grouped.
+/// Maximum number of partitions with the same problem to list individually. If there are more, they are combined into
+/// one notice.
 const MAX_LISTED_PARTITIONS: usize = 3;
 
 pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
@@ -16,7 +17,8 @@ pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
     if let Err(error) = &health
         && error.is_retriable()
     {
-        // Fail immediately if the cluster is unreachable, because every further request would wait just as long.
+        // Fail immediately if the cluster is unreachable, because each remaining request for this page would also wait
+        // for its timeout.
         return Err(error.clone().into());
     }
     let mut notices = match &health {
@@ -67,7 +69,7 @@ async fn disk_notices(ctx: &UserContext) -> Result<(Vec<Value>, Option<f64>), Er
     let (mut notices, mut fullest) = (Vec::new(), None);
     let brokers: Vec<i32> = ctx.client.metadata().brokers.keys().copied().collect();
     for broker in brokers {
-        // The health check already reports unreachable brokers.
+        // Ignore errors here, because the health check already reports unreachable brokers.
         for dir in ctx.admin.describe_log_dirs(broker).await.unwrap_or_default() {
             let subject = format!("broker {broker}");
             let page = "/cluster".to_owned();
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn lagging_group_is_reported_if_empty_or_falling_behind() {
+    fn lagging_group_gets_a_notice_if_it_has_no_members_or_its_lag_grows() {
         let lag = |records, trend| json!({"records": records, "is_upper_bound": false, "trend": {"state": trend, "text": "is falling behind by 3 s per minute"}});
         assert_eq!(reader("g", "Empty", &lag(0, "caught_up")), None);
         assert_eq!(reader("g", "Stable", &lag(5, "keeping_up")), None);

@@ -1,6 +1,8 @@
-//! Produces records from the console: new records, edited copies, and redriven dead-letter records.
+//! Produces records from the console: new records, edited copies of existing records, and dead-letter records that are
+//! redriven (sent back to their source topic).
 //!
-//! Unedited parts keep their exact bytes, because the original is reread here and never passes through the browser.
+//! When a user edits a copy, the unedited parts keep their exact bytes, because this module rereads the original record
+//! from the broker instead of taking it from the browser.
 
 use crate::dead_letters::{self, DeadLetterOrigin};
 use crate::filter::Headers;
@@ -99,7 +101,8 @@ async fn send(
         headers: &headers,
         timestamp_ms: record.timestamp,
     };
-    // An unknown topic is probably a typo, and the broker would auto-create it.
+    // Check that the topic exists first. An unknown topic name is probably a typo, and producing to it would make the
+    // broker auto-create it.
     ctx.admin.describe_topic(topic).await?;
     Ok(ctx.producer().await?.send(topic, &record).await?.wait().await?)
 }
@@ -110,7 +113,7 @@ async fn read_original(service: &Service, ctx: &UserContext, like: &Value) -> Re
     let topic = like["topic"].as_str().ok_or_else(invalid)?;
     let position = parse_position(&like["partition"], &like["offset"]).ok_or_else(invalid)?;
     if !service.settings.masks.for_topic(topic).is_empty() {
-        // A copy in another topic would expose the masked fields.
+        // Refuse to copy the record, because a copy in a topic without masking rules would expose the masked fields.
         return Err(HttpError::new(403, format!("{topic} has masked fields, so its records cannot be copied")));
     }
     let found = read(ctx, topic, &BTreeSet::from([position])).await?.remove(&position);
@@ -204,7 +207,7 @@ async fn redrive_one(
     Ok((origin.topic, Some(written.partition), Some(written.offset)))
 }
 
-/// Reconstructs the record as it was before it failed.
+/// Reconstructs the original record from a dead-letter record.
 async fn restore_original(
     ctx: &UserContext,
     dead_letter: &OwnedRecord,
@@ -243,7 +246,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn tombstone_differs_from_text() {
+    fn json_null_produces_a_tombstone_but_text_null_does_not() {
         let parse = |input| bytes("value", &input).expect("bytes");
         assert_eq!(parse(json!(null)), None);
         assert_eq!(parse(json!({"text": "null"})), Some(b"null".to_vec()));
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_a_list() {
+    fn headers_must_be_given_as_a_json_array_of_named_entries() {
         let input = json!([{"name": "a", "value": {"text": "1"}}, {"name": "a", "value": null}, {"name": ""}]);
         let read = parse_headers(&input).expect("headers");
         assert_eq!(read, [("a".to_owned(), Some(b"1".to_vec())), ("a".to_owned(), None), (String::new(), None)]);

@@ -49,7 +49,7 @@ mod tests {
     use super::Query;
 
     #[test]
-    fn names_and_values_are_decoded() {
+    fn query_parameter_names_and_values_are_percent_decoded() {
         let query = Query::parse("where=value.a+%3E+1%2B1&topic=a&topic=b%26c&empty=&n=7&live=false&x");
         assert_eq!(query.get("where"), Some("value.a > 1+1"));
         assert_eq!(query.get_all("topic").collect::<Vec<_>>(), ["a", "b&c"]);

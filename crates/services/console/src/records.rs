@@ -64,7 +64,8 @@ async fn visit_records(
     positions: &BTreeSet<PartitionAndOffset>,
     see: &mut dyn FnMut(i32, &RecordView<'_>),
 ) -> Result<(), HttpError> {
-    // Do not wait: a missing record will not arrive later.
+    // Do not let the broker wait for more data. The requested records were written earlier, so one that is missing now
+    // will not arrive later.
     let options = ConsumerOptions {
         max_wait: Duration::ZERO,
         partition_bytes: 256 << 10,

@@ -1,4 +1,5 @@
-//! Formats keys, values and headers for display. Bytes become text without being parsed as numbers along the way.
+//! Formats keys, values and headers for display. Numbers in the data are copied as text and never parsed, so they keep
+//! every digit.
 
 use crate::filter::{DecodedRecord, Headers, decode_integer};
 use crate::mask::TopicMasks;
@@ -184,7 +185,8 @@ impl RecordRenderer<'_> {
         let named = self.reader.borrow_mut().split_schema_and_payload(bytes, header).ok().flatten();
         let text = named.and_then(|(schema, data)| {
             let text = match &*schema {
-                // The data is already JSON; passing it through preserves its numbers.
+                // Data with a JSON schema is already JSON. Return it unchanged, because parsing it could round its
+                // numbers.
                 Schema::Json(_) => data,
                 other => other.decode(&data, JsonForm::HumanReadable).ok()?.to_string().into_bytes(),
             };

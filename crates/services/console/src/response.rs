@@ -44,7 +44,8 @@ impl HttpError {
         let mut response = ok(&json!({"error": self.message}));
         response.response.status = self.status;
         if self.status == 401 {
-            // Use a custom scheme, because a scheme that the browser knows would trigger its own login dialog.
+            // Name a custom authentication scheme, because a standard scheme such as `Basic` would make the browser
+            // show its own login dialog.
             response.headers.push(("www-authenticate", "Session realm=\"Kafka\"".to_owned()));
         }
         response

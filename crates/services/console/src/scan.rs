@@ -1,8 +1,9 @@
-//! The order in which a search reads offsets, and the tracking of its newest matches.
+//! Decides the order in which a record search reads offsets, and tracks the newest matches found. This module does no
+//! I/O.
 //!
-//! This module does no I/O. Brokers only serve records forward, so a partition is read from its end in windows, each of
-//! which is read forward. The first window is small because usually only the newest records are needed, and windows
-//! grow while the search continues.
+//! A search wants the newest records first, but brokers only serve records in ascending order. A partition is therefore
+//! split into offset ranges called windows. The search starts with the newest window and reads each window in ascending
+//! order. The first window is small because usually only the newest records are needed, and later windows grow.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -79,7 +80,7 @@ mod tests {
     use super::{NewestMatches, PartitionScan};
 
     #[test]
-    fn windows_cover_every_offset_once() {
+    fn backward_scan_windows_cover_every_offset_exactly_once() {
         let mut walk = PartitionScan::new_backward(5..10_000, 50);
         let (mut end, mut sizes) = (10_000, Vec::new());
         while let Some(window) = walk.next() {

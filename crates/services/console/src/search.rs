@@ -26,12 +26,14 @@ use tokio::time::{Duration, Instant, timeout};
 
 /// Interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum time without output. A disconnected client is only detected by writing to it.
+/// Maximum time between writes to the client. Periodic writes are needed because a disconnected client is detected only
+/// when a write fails.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// A search fails after this time without receiving any records.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum bytes per fetch. Larger fetches are barely faster, and affect the broker's producers.
+/// Maximum bytes per fetch. Larger fetches would make the search only slightly faster, and would slow down producers on
+/// the same broker.
 const FETCH_BYTES: i32 = 512 << 10;
 
 /// The search state of one partition.
@@ -129,7 +131,8 @@ struct Search<'a> {
     partitions: BTreeMap<i32, PartitionSearchState>,
     progress: SearchProgress,
     newest: NewestMatches,
-    /// Buffered results of an unfiltered search, which finishes quickly. Holds at most the requested number of records.
+    /// The results of an unfiltered search, which are buffered instead of streamed because such a search finishes
+    /// quickly. Holds at most the requested number of records.
     buffered: BTreeMap<RecordSortKey, Value>,
 }
 
@@ -193,8 +196,8 @@ impl Search<'_> {
                 )
             };
             let polled = timeout(STALL_TIMEOUT, self.consumer.poll()).await.map_err(still)??;
-            // Yield so that the next fetch is sent now and the broker works in parallel, and so that other users'
-            // requests are served.
+            // Yield to the runtime. This lets the consumer send the next fetch now, so that the broker works while this
+            // task scans, and lets other users' requests run.
             tokio::task::yield_now().await;
             for records in polled {
                 self.scan_records(&records).await?;
@@ -246,9 +249,9 @@ impl Search<'_> {
     }
 }
 
-/// Scans raw batches for the prefilter's substring. Returns their earliest base timestamp if none can match. Returns
-/// `None` if the records must be decoded, because the substring may be present or the batches are compressed or
-/// corrupt.
+/// Checks whether fetched batches can be skipped without decoding, by searching their raw bytes for `needle`. If no
+/// record can match, returns the earliest base timestamp of the batches. Returns `None` if the records must be decoded,
+/// because `needle` may be present or a batch is compressed or corrupt.
 fn try_skip_batches(bytes: &[u8], needle: &SubstringPrefilter) -> Option<i64> {
     if !needle.rules_out(bytes) {
         return None;
@@ -322,7 +325,7 @@ async fn tail(
     send_line(lines, &json!({"following": partitions.len()})).await?;
     loop {
         let Ok(polled) = timeout(KEEPALIVE_INTERVAL, consumer.poll()).await else {
-            // Check the cluster, so that the client can distinguish an idle topic from unreachable brokers.
+            // Query the cluster, so that the client can tell whether the topic is idle or the brokers are unreachable.
             match ctx.admin.describe_topic(topic).await {
                 Ok(_) => send_line(lines, &json!({"following": partitions.len()})).await?,
                 Err(error) => send_line(lines, &json!({"error_message": error.to_string()})).await?,
@@ -336,14 +339,16 @@ async fn tail(
                 if criteria.matches(&renderer, records.partition, record) {
                     found.push_back(renderer.row(records.partition, record));
                 }
-                // Nobody can read thousands of records per second, so keep only the newest of each fetch.
+                // Send only the newest matches from each fetch, because a user cannot read thousands of records per
+                // second.
                 if found.len() > criteria.limit {
                     found.pop_front();
                 }
                 ControlFlow::Continue(())
             })?;
             if lacks_schema {
-                // The new schemas apply from the next fetch on.
+                // A record references a schema that is not loaded, so reload the schemas. They are used starting with
+                // the next fetch.
                 service.refresh_schemas().await;
             }
             for record in found {

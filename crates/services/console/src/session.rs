@@ -47,8 +47,8 @@ impl Sessions {
         Some(session.credentials.clone())
     }
 
-    /// Takes the session's refresh token if a refresh is due. Only one caller gets it; other requests continue with the
-    /// old token.
+    /// Removes and returns the session's refresh token if a refresh is due. Only one of several concurrent requests
+    /// gets the refresh token; the other requests keep using the current access token.
     pub(crate) fn take_due_refresh(&mut self, now: Instant, name: &str) -> Option<TokenRefresh> {
         self.0.get_mut(name)?.refresh.take_if(|renewal| renewal.is_due(now))
     }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn session_ids_are_random_and_cookie_is_http_only() {
+    fn session_cookie_has_a_random_id_and_is_http_only() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
         let mut create = || sessions.create(now, alice(), None);
         let (one, other) = (create(), create());

@@ -25,7 +25,7 @@ pub struct SqlRequest {
     pub masks: Masks,
 }
 
-/// A running statement. The user sees the message of its error.
+/// The future that executes a SQL statement. If it fails, the error message is shown to the user.
 pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
 /// Executes statements and streams JSON lines: `{"columns": [..]}`, then `{"row": [..]}` with a string for each column.
@@ -59,7 +59,8 @@ pub(crate) fn execute(
                 Ok(()) => json!({"end": {}}),
                 Err(error) => json!({"error_message": error.to_string()}),
             },
-            // A streaming query may produce no rows, so a failed write cannot be relied on to detect the disconnect.
+            // Watch for the client to disconnect. Waiting for a write to fail is not enough, because a streaming query
+            // may never produce a row to write.
             () = lines.closed() => return,
         };
         // Ignore the error if the client has disconnected.

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of topics in one request for offset totals.
 const MAX_TOPICS_PER_REQUEST: usize = 500;
 
-/// Lists all topics. Rows are arrays without field names, because there may be ten thousand.
+/// Lists all topics. To keep the response small for clusters with thousands of topics, each topic is a JSON array
+/// without field names.
 pub(crate) async fn list(ctx: &UserContext) -> HandlerResult {
     let row = |topic: &TopicMetadata| {
         let under_replicated = topic.partitions.iter().filter(|one| one.isr.len() < one.replicas.len()).count();

@@ -1,7 +1,8 @@
-//! v2 consumer instances, which the proxy keeps between requests.
+//! Consumer instances of the v2 API, which the proxy keeps between HTTP requests.
 //!
 //! An instance that is idle for five minutes is dropped, along with its group membership. Every request runs to
-//! completion even if its client disconnects, because a member that abandons a join would stall the group.
+//! completion even if its HTTP client disconnects, because a consumer that abandoned a join partway would stall the
+//! group's rebalance.
 
 use crate::Proxy;
 use crate::entity::{Format, UNREADABLE_RECORD_CODE};
@@ -52,7 +53,8 @@ pub(crate) struct CreateConsumerRequest {
 struct Settings {
     format: Format,
     start: Start,
-    /// Whether auto-commit is enabled: each request for records commits those returned before.
+    /// Whether auto-commit is enabled. If so, each request for records first commits the offsets of the records
+    /// returned by earlier requests.
     auto_commit: bool,
     min_bytes: i32,
     wait: Duration,
@@ -117,7 +119,7 @@ struct InstanceEntry {
 }
 
 enum Reader {
-    /// No subscription or assignment.
+    /// The consumer has no subscription and no assigned partitions.
     Idle,
     /// Manually assigned partitions.
     Assigned(Box<Consumer>),
@@ -125,7 +127,8 @@ enum Reader {
     NotJoined(Box<GroupConsumer>, Vec<String>),
     /// A group member subscribed to these topics.
     Member(Box<GroupConsumer>, Vec<String>),
-    /// Waiting for an assignment. The join can outlast a request's timeout and must not be canceled.
+    /// The consumer is joining the group and waiting for its assignment. The join runs in its own task, because it can
+    /// outlast the HTTP request's timeout and must not be canceled.
     Joining(JoinHandle<GroupPollResult>, Vec<String>),
 }
 
@@ -347,7 +350,8 @@ impl Instance {
                 group: self.group.clone(),
                 topics: topics.clone(),
                 start: self.settings.start,
-                // The member only contacts the group when the client requests records.
+                // The consumer contacts the group coordinator only when the HTTP client requests records, so its
+                // session must last as long as the instance may be idle.
                 session_timeout: IDLE_MAX,
                 rebalance_timeout: IDLE_MAX,
                 consumer: self.settings.consumer(),
@@ -443,8 +447,8 @@ impl Instance {
         Ok(())
     }
 
-    /// Responds with buffered records. An undecodable record ends the response, is reported as an error in the next
-    /// one, and is then skipped.
+    /// Responds with buffered records. If a record cannot be decoded, the response ends before that record. The next
+    /// request gets an error for the record, and later requests skip it.
     async fn respond_with_records(&mut self, proxy: &Proxy, bytes_max: usize) -> Result<Reply, ProxyError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         while let Some(record) = self.buffered.pop_front() {

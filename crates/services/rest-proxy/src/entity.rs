@@ -16,10 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The error code for a record that is not in its consumer's format.
+/// The error code for a record that cannot be decoded in the format that the consumer instance was created with.
 pub(crate) const UNREADABLE_RECORD_CODE: u32 = 50002;
 
-/// Minimum interval between schema reloads triggered by bytes that may not be schema-encoded at all.
+/// Minimum interval between schema reloads caused by an unknown schema ID. Data without a schema can look as if it had
+/// an ID, and would otherwise cause a reload for every record.
 const MIN_SCHEMA_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How record data is embedded in JSON.
@@ -144,7 +145,8 @@ impl Proxy {
                 let description = format!("Error when parsing raw schema. format = {}, schema = {text}", kind.name());
                 return Err(ProxyError::new(42205, format!("Invalid schema: {description}")));
             }
-            // The schema is usually registered already, so avoid the write.
+            // Register the schema only if the lookup fails. It is usually registered already, and a lookup needs no
+            // write to the `_schemas` topic.
             if state.lookup_schema(&subject, &schema, false, false).is_err() {
                 let change = Change::Register { subject: subject.clone(), schema: schema.clone(), normalize: false };
                 let to_error = |reason: schema_formats::registry::RegistryError| {
@@ -190,7 +192,7 @@ impl Proxy {
                 let mut reader = self.shared.reader.lock().await;
                 let found = match reader.split_schema_and_payload(bytes, header) {
                     Ok(Some(found)) => found,
-                    // The schema may be newer than the cached state.
+                    // The schema may have been registered after the schemas were cached, so reload them and try again.
                     Ok(None) | Err(_) => {
                         *reader = Reader::new(self.schemas().await.read().await?);
                         let found =
@@ -204,8 +206,10 @@ impl Proxy {
         }
     }
 
-    /// Decodes a key or value in its detected format, in the form that v3 produce accepts. `newest` is the time of the
-    /// last schema reload; an unknown schema may be newer than that.
+    /// Detects the format of a key or value and decodes it to the JSON form that the v3 produce API accepts.
+    ///
+    /// Reloads the schemas if the bytes reference an unknown one. `newest` holds the time of the last reload and is
+    /// used to limit how often that happens.
     pub(crate) async fn decode_to_json(
         &self,
         bytes: Option<&[u8]>,

@@ -16,7 +16,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Maximum time without output. A disconnected client is only detected by writing to it.
+/// Maximum time between writes to the client. Periodic writes are needed because a disconnected client is detected only
+/// when a write fails.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts streaming a topic. Returns an error response immediately if the topic cannot be read.
@@ -122,7 +123,7 @@ impl TopicTailer {
             events.send(event(&self.positions, &data).into()).await.ok()?;
         }
         if let Err(error) = read {
-            // The rest of the batch is permanently unreadable.
+            // The remaining records in the batch cannot be decoded and a retry would not help, so send an error event.
             let failure = ProxyError::from(error).json();
             events.send(format!("event: error\ndata: {failure}\n\n").into()).await.ok()?;
         }
@@ -146,7 +147,8 @@ impl BufferedRecord {
     }
 }
 
-/// Formats an event. Compact JSON contains no line break that would end it early.
+/// Formats a server-sent event. The data is written as compact JSON, because a line break inside it would end the
+/// event's data early.
 fn event(positions: &BTreeMap<i32, i64>, data: &Value) -> String {
     let id: Vec<String> = positions.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect();
     format!("id: {}\ndata: {data}\n\n", id.join(","))
@@ -168,7 +170,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn event_id_holds_the_resume_offsets() {
+    fn event_id_contains_resume_offset_of_every_partition() {
         let next = BTreeMap::from([(0, 7), (2, 0)]);
         let text = event(&next, &json!({"value": "two\nlines"}));
         assert_eq!(text, "id: 0:7,2:0\ndata: {\"value\":\"two\\nlines\"}\n\n");

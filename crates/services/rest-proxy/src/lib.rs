@@ -51,7 +51,8 @@ impl Service {
         if let Some(proxy) = proxies.get(&name).filter(|proxy| Rc::ptr_eq(&proxy.user, &user)) {
             return Rc::clone(proxy);
         }
-        // Drop inactive users, which only this map still references.
+        // Drop the proxies of inactive users. A user is inactive if this map holds the only remaining reference to the
+        // user.
         proxies.retain(|_, proxy| Rc::strong_count(&proxy.user) > 1);
         let client = user.client().unwrap_or(&self.shared.client).clone();
         let proxy = Rc::new(Proxy {
@@ -70,7 +71,7 @@ impl Service {
 /// State shared by all users.
 struct SharedState {
     client: Client,
-    /// Loaded when the first record with a schema is seen.
+    /// The cluster's schemas, loaded when the first record with a schema is seen.
     schemas: OnceCell<Schemas>,
     /// The decoder for schema-encoded records.
     reader: Mutex<Reader>,
@@ -83,14 +84,15 @@ pub(crate) struct Proxy {
     admin: Admin,
     shared: Rc<SharedState>,
     user: Rc<User>,
-    /// Created when the first record is produced.
+    /// The user's producer, created when the first record is produced.
     producer: OnceCell<Producer>,
     consumers: ConsumerInstances,
 }
 
 impl Proxy {
     async fn producer(&self) -> Result<&Producer, ProxyError> {
-        // Many clients share this producer. Disable idempotence, so that one rejected record does not fail it.
+        // Disable idempotence, because many HTTP clients share this producer and one rejected record would put an
+        // idempotent producer in a failed state.
         let options = ProducerOptions { linger: Duration::ZERO, idempotent: false, ..ProducerOptions::default() };
         Ok(self.producer.get_or_try_init(|| Producer::new(self.client.clone(), options)).await?)
     }

@@ -67,7 +67,8 @@ impl ProduceStream<'_> {
             let is_end = chunk.is_none();
             let chunk = chunk.unwrap_or_default();
             buffer.extend_from_slice(&chunk);
-            // No object ends in this chunk, so avoid reparsing a large object for each of its chunks.
+            // A chunk without a closing brace cannot complete a JSON object. Skip parsing, so that a large object is
+            // not reparsed for every chunk.
             if !is_end && !chunk.contains(&b'}') && buffer.len() < OBJECT_BYTES_MAX {
                 continue;
             }

@@ -103,7 +103,8 @@ impl From<Error> for ProxyError {
     }
 }
 
-/// Rejects JSON that is not an object, or has an unknown field that would otherwise be ignored.
+/// Checks that `json` is an object with only the `known` fields. Unknown fields are rejected instead of being silently
+/// ignored.
 pub(crate) fn check_known_fields(json: &Value, known: &[&str]) -> Result<(), ProxyError> {
     let fields = json.as_object().ok_or_else(|| ProxyError::new(400, format!("{json} is not an object")))?;
     match fields.keys().find(|name| !known.contains(&name.as_str())) {

@@ -36,7 +36,7 @@ struct V2Request<'a> {
     query: String,
     /// The embedded format of the request body.
     body_format: Option<Format>,
-    /// The content type and embedded format requested for the response.
+    /// The content type and record format that the client requested in its `Accept` header.
     accept: Option<(&'static str, Format)>,
     body: Vec<u8>,
 }

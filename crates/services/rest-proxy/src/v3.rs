@@ -338,7 +338,7 @@ struct ConfigurableResource {
     kind: &'static str,
     /// The path of the config list.
     path: String,
-    /// The resource name prefix of each config.
+    /// The prefix of each config's Confluent resource name (CRN).
     name: String,
     field: (&'static str, Value),
 }

@@ -1,9 +1,11 @@
-//! Benchmarks schema handling in a broker and in the registry: `time cargo run --release --example schema_cost -p
-//! thalweg-schema-formats -- check 100000000`.
+//! Benchmarks schema handling in a broker and in the registry. Takes a mode and a count: `time cargo run --release
+//! --example schema_cost -p thalweg-schema-formats -- check 100000000`.
 //!
-//! `check` validates the schema IDs of that many 100-byte records, as a broker does for a topic with
-//! `confluent.value.schema.validation`; `check-lz4` and `check-zstd` use compressed batches. `load` replays that many
-//! schemas, as from `_schemas`. `look-up` serves that many lookups by ID among 10,000 schemas.
+//! - `check` validates the schema IDs of `count` 100-byte records, as a broker does for a topic with
+//!   `confluent.value.schema.validation`.
+//! - `check-lz4` and `check-zstd` do the same with compressed batches.
+//! - `load` replays `count` schemas, as when reading the `_schemas` topic.
+//! - `look-up` serves `count` lookups by ID among 10,000 schemas.
 
 use record::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, NewRecord, Scratch};
 use std::ops::ControlFlow;

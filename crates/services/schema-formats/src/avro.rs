@@ -1,9 +1,9 @@
 //! Avro schemas, compatibility checks and binary encoding.
 //!
 //! This is a custom implementation because the `apache-avro` crate disagrees with Avro's Java library on 25 of the 85
-//! schema pairs in `testdata/avro-pairs.jsonl`: it uses a default where an alias names the written field, or picks
-//! between two types by structure instead of by name. It also drops attributes that are part of a registered schema's
-//! text.
+//! schema pairs in `testdata/avro-pairs.jsonl`. The crate uses a field's default even when an alias matches a field of
+//! the writer schema, and chooses between two types by structure instead of by name. The crate also drops attributes
+//! that must be kept in a registered schema's text.
 
 mod compatibility;
 mod decimal;
@@ -20,20 +20,20 @@ pub(crate) use compatibility::find_incompatibilities;
 use serde_json::{Map, Value as Json};
 pub use value::{JsonForm, Value};
 
-/// Maximum nesting depth of values. Each level of a recursive type takes only one byte, so data alone could overflow
-/// the stack.
+/// Maximum nesting depth of values. Each level of a recursive type can be encoded in one byte, so without a limit a
+/// small input could overflow the stack.
 const MAX_DEPTH: usize = 100;
 
 /// An Avro schema, with its own named types and those of its references.
 #[derive(Clone, Debug)]
 pub struct Schema {
     names: Vec<NamedType>,
-    /// The number of leading entries in `names` that come from references.
+    /// The number of types at the start of `names` that were imported from referenced schemas.
     imported_count: usize,
     root: Node,
 }
 
-/// A use of a type, with its custom attributes.
+/// One occurrence of a type in a schema, with the custom attributes given there.
 #[derive(Clone, Debug)]
 struct Node {
     kind: Kind,

@@ -95,7 +95,8 @@ impl Reader {
             return Ok(Some((self.schema(id)?, [indexes, bytes].concat())));
         }
         match wire::split_schema_id(bytes) {
-            // Plain data can also start with a zero byte, so require a known ID.
+            // Data without a schema can also start with a zero byte, so treat the prefix as a schema ID only if that ID
+            // is registered.
             Some((id, data)) if self.state.schema_by_id(id, None).is_ok() => {
                 Ok(Some((self.schema(id)?, data.to_vec())))
             }
@@ -126,7 +127,7 @@ mod tests {
     use crate::avro::JsonForm;
     use crate::{Schema, SchemaType};
 
-    /// Regression test: the last digit of such a number used to change on each round trip.
+    /// Regression test: the last digit of a very long JSON number used to change each time it was decoded and encoded.
     #[test]
     fn large_numbers_are_stable_across_round_trips() {
         let schema = Schema::parse(SchemaType::Json, "{}", &[]).expect("the schema should parse");

@@ -1,6 +1,7 @@
 //! Incompatibilities between two schemas, each with its path.
 
-/// The labels for the reader and writer in messages. One is the new schema and the other is the old one.
+/// The labels that incompatibility messages use for the reader and writer schemas. One label is "new" and the other is
+/// "old", depending on the direction of the check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReaderWriterLabels {
     /// The schema that data is read with.
@@ -10,9 +11,9 @@ pub struct ReaderWriterLabels {
 }
 
 impl ReaderWriterLabels {
-    /// The new schema reads what the old one wrote.
+    /// Labels for a backward compatibility check, in which the new schema reads data written with the old schema.
     pub const BACKWARD: ReaderWriterLabels = ReaderWriterLabels { reader: "new", writer: "old" };
-    /// The old schema reads what the new one writes.
+    /// Labels for a forward compatibility check, in which the old schema reads data written with the new schema.
     pub const FORWARD: ReaderWriterLabels = ReaderWriterLabels { reader: "old", writer: "new" };
 }
 

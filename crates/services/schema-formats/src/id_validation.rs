@@ -32,7 +32,8 @@ struct SubjectValidator {
     key_or_value: &'static str,
     header: &'static str,
     subject: String,
-    /// The last valid ID. Records in a batch usually share one.
+    /// The most recent schema ID that passed validation. It is cached because the records in a batch usually have the
+    /// same ID.
     last_valid_id: Option<i32>,
 }
 

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_with_the_same_path_are_grouped() {
+    fn openapi_document_groups_endpoints_that_share_a_path() {
         let document = build_document("Things", "", &ENDPOINTS, &json!({"Thing": {}, "Error": {}}));
         let one = &document["paths"]["/things/{id}"];
         assert_eq!(one["get"]["operationId"], "get_things_id");

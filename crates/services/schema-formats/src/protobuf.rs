@@ -144,7 +144,8 @@ fn error_position(error: &protox_parse::ParseError, source: &str) -> String {
     format!(" at {line}:{column}")
 }
 
-/// Adds a file to the pool. It can use all earlier files, regardless of the names that it imports.
+/// Adds a file to the descriptor pool. The file may use types from all files added earlier, regardless of which names
+/// it imports.
 fn add(pool: &mut DescriptorPool, mut file: FileDescriptorProto, earlier: &[String]) -> Result<(), Invalid> {
     let dependencies = std::mem::take(&mut file.dependency);
     for path in dependencies.iter().chain(earlier) {

@@ -31,8 +31,8 @@ pub enum RouteOutcome {
 #[derive(Debug)]
 pub struct Pending {
     content_type: &'static str,
-    /// The schema, if the client sent it in base64. It is echoed back, because Confluent's Python client treats the
-    /// response's text as what it sent.
+    /// The schema text, if the client sent it in base64. The response must echo this text, because Confluent's Python
+    /// client assumes that the response contains the text that it sent.
     base64_schema: Option<String>,
 }
 
@@ -258,7 +258,7 @@ impl Router<'_> {
         let (state, request) = (self.state, self.request);
         match path {
             [] => self.require_method("GET", || match request.query("ruleType") {
-                // Rules are not supported, so no schema has any.
+                // This registry does not support data contract rules, so filtering by `ruleType` matches no schemas.
                 Some(_) => Ok(json!([])),
                 None => Ok(state.schemas_json(&self.list_filter()?)),
             }),

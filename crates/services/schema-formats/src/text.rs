@@ -1,4 +1,5 @@
-//! JSON serialization that matches Confluent Schema Registry, which looks up schemas by their text, and URL encoding.
+//! URL encoding, and JSON serialization that matches Confluent Schema Registry byte for byte. The exact match matters
+//! because registries look up schemas by their text.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde_json::Value as Json;

@@ -38,7 +38,8 @@ pub fn read_message_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
         return Some((vec![0], rest));
     }
     let mut indexes = Vec::new();
-    // Each index takes at least one byte, so a bogus count fails at the end of the input.
+    // `count` is untrusted, but the loop is bounded: each index takes at least one byte, so an excessive count fails at
+    // the end of the input.
     for _ in 0..count {
         let (index, after) = read_varint(rest)?;
         indexes.push(index);
@@ -70,7 +71,8 @@ fn read_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
     for (index, byte) in bytes.iter().enumerate().take(5) {
         value |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            // The lowest bit is the sign, and no index is negative.
+            // In zigzag encoding the lowest bit is the sign. Reject negative values, because an index is never
+            // negative.
             return (value & 1 == 0)
                 .then(|| usize::try_from(value >> 1).ok().map(|value| (value, &bytes[index + 1..])))?;
         }

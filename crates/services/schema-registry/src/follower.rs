@@ -43,7 +43,7 @@ impl Follower {
             let started =
                 std::thread::Builder::new().name("schemas".to_owned()).spawn(|| run(cluster, copy, request_rx));
             if let Err(error) = started {
-                // Every request will then fail with an error.
+                // Without the thread, every request to this cache fails with an error.
                 tracing::error!(%error, "failed to spawn the schema reader thread");
             }
             CacheWorker { state, requests }
@@ -78,7 +78,8 @@ impl Follower {
         async move {
             let (reply, reply_rx) = oneshot::channel();
             let round_trip = async {
-                // If the thread has exited, the request is dropped and the receiver reports it.
+                // Ignore a send error. If the cache thread has exited, `reply` is dropped and awaiting the reply
+                // returns an error.
                 drop(requests.send(reply).await);
                 reply_rx.await
             };
@@ -110,7 +111,7 @@ async fn follow(cluster: Cluster, copy: Arc<Mutex<State>>, mut request_rx: mpsc:
                 waiting.extend(std::iter::from_fn(|| request_rx.try_recv().ok()));
                 let read = async { topic.wait_until_loaded().await?; topic.catch_up().await }.await;
                 publish(&topic);
-                // Some callers may have timed out.
+                // Ignore send errors, because some callers may have timed out and stopped waiting.
                 waiting.into_iter().for_each(|reply| drop(reply.send(read.clone())));
             }
             moved = positions.changed() => match moved {

@@ -1,9 +1,9 @@
 //! A schema registry for any Kafka cluster. The `_schemas` topic is its only state.
 //!
-//! There is no leader: every registry that reads the topic serves requests. Before writing, a registry takes over a
-//! transactional ID, which fences all other writers, and then reads the topic to its end. Each decision therefore sees
-//! all earlier ones, and an ID is assigned only once despite failures. The decisions themselves are made in the
-//! `schema-formats` crate.
+//! There is no leader: every registry instance reads the topic and serves requests. Before writing, an instance takes
+//! over a shared transactional ID, which fences all other instances, and then reads the topic to its end. Each change
+//! is therefore validated against all earlier changes, and a schema ID is assigned only once despite failures. The
+//! validation logic is in the `schema-formats` crate.
 
 mod follower;
 mod response_cache;
@@ -128,7 +128,8 @@ async fn handle_request(topic: Rc<Topic>, users: Rc<Users>, mut request: Request
         Ok(user) => user,
         Err(response) => return response,
     };
-    // A user without a client has the service's permissions.
+    // Use the response cache only for users who have the service's own permissions, meaning users without their own
+    // Kafka client. Other users must be authorized on every request.
     let key = ResponseCache::key(&request).filter(|_| user.client().is_none());
     if let Some(known) = key.as_deref().and_then(|key| topic.response_cache.find(key)) {
         return known;
@@ -152,7 +153,8 @@ async fn handle_request(topic: Rc<Topic>, users: Rc<Users>, mut request: Request
     let body = http_server::Body::from(response.body);
     let response = Response { status: response.status, content_type: response.content_type.map(str::to_owned), body };
     if let Some(key) = key {
-        // There is no await between the lookup and this point, so the schemas are unchanged.
+        // The response is safe to cache. There is no `.await` between computing it and this line, so the schemas cannot
+        // have changed.
         topic.response_cache.insert(key, &response);
     }
     response
@@ -166,7 +168,8 @@ async fn handle_rest_request(
 ) -> Result<rest::Response, RegistryError> {
     topic.wait_until_loaded().await?;
     let respond = async || {
-        // A request is authorized against the state that answers it, because aliases and IDs can change.
+        // Use the same state to authorize the request and to build the response, because aliases and schema IDs could
+        // change in between.
         let state = topic.state();
         if user.client().is_some() {
             user.check(from, &RequiredPermission::for_path(&state, rest_request)).await?;
@@ -177,7 +180,7 @@ async fn handle_rest_request(
     let mut outcome = respond().await?;
     if matches!(&outcome, RouteOutcome::Respond(response) if response.status == 404 && response.content_type.is_some())
     {
-        // Another registry may have written it a moment ago.
+        // Another registry instance may have just registered the requested schema, so read the topic to its end.
         topic.catch_up().await?;
         outcome = respond().await?;
     }

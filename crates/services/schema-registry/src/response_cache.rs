@@ -23,7 +23,8 @@ struct CacheEntries {
 }
 
 impl ResponseCache {
-    /// Returns the cache key of a cacheable request. The response depends on nothing else in the request.
+    /// Returns the cache key of a request, or `None` if the request is not cacheable. The key includes every part of
+    /// the request that affects the response.
     pub(crate) fn key(request: &Request) -> Option<String> {
         let is_lookup = request.method == "GET" && request.path.starts_with(ID_LOOKUP_PREFIX);
         is_lookup.then(|| [&request.path, "?", &request.query, " ", request.accept().unwrap_or_default()].concat())
@@ -59,7 +60,7 @@ mod tests {
     use http_server::{Body, Response};
 
     #[test]
-    fn cache_is_bounded_and_cleared_on_change() {
+    fn response_cache_drops_old_entries_when_size_limit_is_exceeded() {
         let cache = ResponseCache::default();
         let response = |status, bytes: usize| Response { status, ..Response::text(200, &"x".repeat(bytes)) };
         cache.insert("missing".to_owned(), &response(404, 1));

@@ -123,7 +123,8 @@ impl Topic {
     /// Queues a change for the writer.
     pub(crate) async fn enqueue(&self, change: Change) -> PendingResponse {
         let (reply, pending) = oneshot::channel();
-        // If the writer has exited, the change is dropped and the receiver reports it.
+        // Ignore a send error. If the writer task has exited, `reply` is dropped and awaiting the reply returns an
+        // error.
         drop(self.changes.send(QueuedChange { change, reply }).await);
         pending
     }
@@ -144,8 +145,8 @@ impl ReplayState for Topic {
     }
 }
 
-/// Reserves the IDs in records that were written but never committed. Confluent Schema Registry reads those records
-/// too, and would treat another schema with the same ID as an error.
+/// Reserves the schema IDs in records whose transactions were never committed. Confluent Schema Registry also reads
+/// uncommitted records, and would report an error if a different schema later got the same ID.
 fn reserve_uncommitted_ids(records: &PartitionRecords, committed: &BTreeSet<i64>, state: &mut State) {
     let mut scratch = Vec::new();
     for batch in record::Batches::new(records.bytes()).map_while(Result::ok) {

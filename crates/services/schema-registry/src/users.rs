@@ -1,5 +1,6 @@
 //! Authentication and authorization for HTTP services. Users log in with their Kafka password or token, and have the
-//! same permissions as in the cluster. The cluster is queried for both, so nothing has to be configured twice.
+//! same permissions as in the cluster. The service asks the cluster to verify credentials and to check permissions, so
+//! users and ACLs are configured only once.
 
 use crate::Cluster;
 use auth::{Credentials, unverified_user};
@@ -35,8 +36,8 @@ pub struct AuthConfig {
     pub anonymous: AnonymousPolicy,
     /// How credentials are verified. If `None`, they are ignored.
     pub login_config: Option<LoginConfig>,
-    /// The node's own connection, for a service that a node has started. With it, requests are authorized for the
-    /// user's real address. Without it, the brokers see the address of the service.
+    /// The node's own connection to the cluster, if a node started this service. When set, host-based ACLs are checked
+    /// against the user's real IP address. Otherwise the brokers see the service's IP address.
     pub node: Option<Cluster>,
     /// Callback for each authorization decision.
     pub audit: Option<AuditCallback>,
@@ -53,11 +54,11 @@ impl AuthConfig {
 /// How requests without credentials are treated.
 #[derive(Clone)]
 pub enum AnonymousPolicy {
-    /// Reject them.
+    /// Requests without credentials are rejected.
     Rejected,
-    /// Give them the permissions of an unauthenticated client.
+    /// Requests without credentials get the permissions of an unauthenticated client of this cluster.
     Client(Cluster),
-    /// Give them the service's own permissions.
+    /// Requests without credentials get the service's own permissions.
     Trusted,
 }
 
@@ -73,7 +74,7 @@ pub struct LoginConfig {
 }
 
 impl LoginConfig {
-    /// Returns whether any mechanism accepts a password, which is what human users have.
+    /// Returns whether any configured mechanism accepts a username and password, as opposed to only tokens.
     #[must_use]
     pub fn accepts_passwords(&self) -> bool {
         self.mechanisms.iter().any(UserLoginConfig::uses_password)
@@ -83,19 +84,21 @@ impl LoginConfig {
     fn name(&self, credentials: &Credentials) -> String {
         match credentials {
             Credentials::Password { user, .. } => user.clone(),
-            // The cluster rejects a malformed token.
+            // A malformed token needs no special handling here, because the cluster rejects it during login.
             Credentials::Bearer(token) => {
                 unverified_user(token.expose_secret(), &self.subject_claim).unwrap_or_default()
             }
         }
     }
 
-    /// Returns a key that identifies a login. Two tokens that claim the same name may belong to different users.
+    /// Returns a key that identifies a login. For tokens the username is not enough, because it is unverified and two
+    /// tokens that claim the same name may belong to different users.
     fn key(&self, credentials: &Credentials) -> String {
         match credentials {
             Credentials::Password { user, .. } => user.clone(),
             Credentials::Bearer(token) => {
-                // Use only the end of the signature, which is useless to an attacker.
+                // Include only the last characters of the token's signature in the key. They distinguish tokens, but
+                // are not enough for an attacker to log in.
                 let token = token.expose_secret();
                 format!(
                     "{} {}",
@@ -143,8 +146,8 @@ struct CachedUser {
 }
 
 impl Users {
-    /// Creates the users of a service. `service` is its client ID, and `api` its name in the audit log. If the
-    /// service `is_public` and the cluster has logins, anonymous requests are rejected.
+    /// Creates the user cache of a service. `service` is the service's Kafka client ID, and `api` is its name in the
+    /// audit log. If `is_public` is true and logins are configured, anonymous requests are rejected.
     #[must_use]
     pub fn new(service: &'static str, api: &'static str, auth_config: AuthConfig, is_public: bool) -> Users {
         let is_open = !is_public || auth_config.login_config.is_none();
@@ -190,7 +193,7 @@ impl Users {
                 let name = login
                     .map_or_else(|| "ANONYMOUS".to_owned(), |(logins, user_credentials)| logins.name(user_credentials));
                 let user = self.connect(cluster, &name, host, key.clone()).await?;
-                // Concurrent requests share the user that the first of them created.
+                // If a concurrent request for the same login has already cached a user, reuse that user.
                 remembered(false).unwrap_or_else(|| Rc::new(user))
             }
         };
@@ -278,7 +281,7 @@ impl Users {
 /// An authenticated or anonymous user.
 pub struct User {
     principal: String,
-    /// The name that the memory of requests is charged to. `None` for an anonymous user.
+    /// The account to which the memory used by this user's requests is charged. `None` for an anonymous user.
     memory_account: Option<Arc<str>>,
     key: String,
     /// The user's client; `None` if the user has the service's permissions.

@@ -41,7 +41,8 @@ pub struct Child {
 }
 
 impl Child {
-    /// Reads the configuration from the node, and from then on enforces the memory limit and exits with the node.
+    /// Reads the launch configuration from the parent node. From then on, this process exits if it exceeds its memory
+    /// limit or if the node exits.
     ///
     /// # Errors
     /// See [`AttachError`].
@@ -81,7 +82,8 @@ impl Child {
         Ok(Some(Listener::from_socket(socket.into(), tls, limits)?))
     }
 
-    /// Returns how services authenticate their users. Their decisions go to the node's audit log.
+    /// Returns the authentication settings for this process's services. Their authorization decisions are recorded in
+    /// the node's audit log.
     ///
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
@@ -141,8 +143,8 @@ impl NodeApi for NodeLink {
     }
 }
 
-/// Maximum name length, which is the longest string in Kafka's protocol. Names are user input, and must not push a call
-/// over its size limit.
+/// Maximum length in bytes of a name in a call to the node, equal to the longest string in Kafka's protocol. Names come
+/// from users, so without this limit a long name could make a call exceed the maximum call size.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
 
 fn is_valid_name(name: &str) -> bool {

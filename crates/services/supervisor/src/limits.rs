@@ -36,9 +36,10 @@ pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
     anonymous_rss_bytes("self")?;
     let watch = move || {
         loop {
-            // Reading fails while the process has no free file descriptor.
+            // Ignore read errors, because reading `/proc` fails while the process is out of file descriptors.
             if anonymous_rss_bytes("self").is_ok_and(|bytes| bytes > bytes_max) {
-                // Logging could block on a full pipe. The parent reports the exit status.
+                // Exit without logging, because logging could block on a full pipe. The parent process reports the exit
+                // status.
                 std::process::exit(OUT_OF_MEMORY_STATUS);
             }
             std::thread::sleep(CHECK_INTERVAL);

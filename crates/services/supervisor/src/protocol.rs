@@ -35,18 +35,19 @@ pub struct LaunchConfig {
     pub access: ClusterAccess,
     /// The configs of the child's services, keyed by their names in `server.properties`. May contain secrets.
     pub settings: BTreeMap<String, String>,
-    /// The anonymous memory at which the child exits, in bytes.
+    /// The child's limit on anonymous resident memory, in bytes. The child exits if it exceeds the limit.
     pub memory_bytes_max: usize,
     /// The maximum number of busy connections from one address to one port.
     pub connections_per_address: usize,
     /// Whether the node keeps an audit log.
     pub is_audited: bool,
-    /// The seed of SCRAM salts for unknown users. It survives a restart of the child; otherwise changing salts would
-    /// reveal which users exist.
+    /// The seed for the fake SCRAM salts of unknown users. It stays the same when the child restarts. Otherwise fake
+    /// salts would change while real ones did not, which would reveal which users exist.
     pub salt_seed: String,
 }
 
-/// The first message to a child. The sockets of `ports` precede it, in the same order.
+/// The first message from the node to a child. Before this message, the node passes one listening socket for each entry
+/// of `ports`, in the same order.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) version: String,
@@ -60,7 +61,7 @@ pub(crate) struct PortSpec {
     pub(crate) is_secure: bool,
 }
 
-/// The parts of a node that Kafka's protocol does not expose, and that its services need.
+/// Node operations that child services need but that are not available through the Kafka protocol.
 pub trait NodeApi: Send + Sync {
     /// Returns whether the ACLs allow `action`. With `api`, also records the decision in the audit log under that name.
     fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool;
@@ -77,11 +78,11 @@ pub trait NodeApi: Send + Sync {
 pub(crate) enum NodeCall {
     /// The child is serving its ports. The response is `null`.
     Ready,
-    /// The response is a boolean.
+    /// Asks whether the ACLs allow `action`. The response is a boolean.
     Authorize { api: Option<String>, action: OwnedAction },
-    /// The response is `null`.
+    /// Records an authorization decision in the node's audit log. The response is `null`.
     Audit { api: String, action: OwnedAction, is_allowed: bool },
-    /// The response is an optional [`StoredCredential`].
+    /// Looks up a user's SCRAM credential. The response is an optional [`StoredCredential`].
     ScramCredential { is_sha512: bool, user: String },
 }
 

@@ -34,7 +34,7 @@ use telemetry::ServiceStatus;
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 /// The maximum backoff. After a child has run this long, the backoff resets to [`MIN_BACKOFF`].
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// How long a child may take to stop. SQL queries commit in this time.
+/// How long a child may take to exit after SIGTERM. Running SQL queries use this time to commit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the configuration is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub struct ProcessSpec {
     pub node: Option<Arc<dyn NodeApi>>,
 }
 
-/// Keeps a child process running until this is dropped.
+/// Keeps a child process running, and restarts it if it exits. Dropping the supervisor stops the child.
 pub struct Supervisor {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -167,7 +167,8 @@ impl Shared {
         socket.set_write_timeout(Some(STOP_TIMEOUT))?;
         let mut command = Command::new(&spec.program);
         command.args(&spec.args).stdin(OwnedFd::from(childs_socket)).stdout(Stdio::null());
-        // Ctrl-C and systemd must reach only the node, which stops its children before it stops serving them.
+        // Keep Ctrl-C and systemd from interacting with the child directly. The node must stop its children itself,
+        // while it can still serve their requests.
         command.process_group(0).env_remove("NOTIFY_SOCKET");
         {
             let mut state = self.state.lock();
@@ -176,7 +177,8 @@ impl Shared {
             }
             state.child = Some(command.spawn()?);
         }
-        // `command` holds the child's end of the socket, which would hide the child's exit.
+        // Drop `command` to close this process's copy of the child's end of the socket. Otherwise the node would not
+        // see end-of-file when the child exits.
         drop(command);
         let launch = (spec.launch_config)();
         send_hello(&socket, launch.clone(), &spec.listeners)?;
@@ -245,8 +247,8 @@ impl Shared {
         }
     }
 
-    /// Waits for the child to exit, and returns why it did. A child that has closed its socket is already exiting, and
-    /// SIGKILL no longer changes its status.
+    /// Waits for the child to exit and returns the reason. A child that has closed its socket is already exiting, so
+    /// sending it SIGKILL does not change the exit status that is reported.
     fn reap(&self, served: io::Result<()>) -> String {
         let child = {
             let mut state = self.state.lock();

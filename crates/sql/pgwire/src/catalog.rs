@@ -230,7 +230,8 @@ pub struct Relation {
 }
 
 impl Relation {
-    /// Returns the relation's OID. It is derived from the name, because clients cache it.
+    /// Returns the relation's OID. It is derived from the relation's name so that it stays stable, because clients
+    /// cache OIDs.
     fn oid(&self) -> i64 {
         oid_for_name(&self.name)
     }
@@ -348,7 +349,7 @@ impl Catalog {
         self.relations.iter().position(|relation| is_public && relation.name == name)
     }
 
-    /// Resolves an object given by OID or by name to both.
+    /// Looks up a catalog object by OID or by name, and returns both its OID and its name.
     pub(crate) fn resolve_object(&self, value: &Datum, ty: PgType) -> Option<Datum> {
         let (table, name, number) = match ty {
             PgType::REGCLASS => ("pg_class", "relname", "oid"),

@@ -477,7 +477,7 @@ fn binary_array_to_text(value: &[u8], item: PgType) -> Option<String> {
         return Some("{}".to_owned());
     }
     let (count, mut at, mut items) = (usize::try_from(word(12)?).ok()?, 20, Vec::new());
-    // A short binary `numeric` can expand to thousands of digits.
+    // Limit the total size of the text, because a short binary `numeric` can expand to thousands of digits.
     let mut bytes_left = crate::MESSAGE_BYTES_MAX;
     for _ in 0..count {
         let length = word(at)?;
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_become_sql_literals() {
+    fn bind_parameters_are_converted_to_escaped_sql_literals() {
         assert_eq!(to_literal(Some(b"it's"), 25, false).as_deref(), Some("'it''s'"));
         assert_eq!(to_literal(Some(&[0, 0, 0, 7]), 23, true).as_deref(), Some("7"));
         assert_eq!(to_literal(Some(b"1; DROP"), 23, false).as_deref(), Some("'1; DROP'"));

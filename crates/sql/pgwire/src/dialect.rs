@@ -205,7 +205,8 @@ impl Query {
         let data = ExecutionData { catalog, scans, working_tables: RefCell::default(), budget: WorkBudget::default() };
         let env = Env { data: &data, row: &[], group: None, window_values: &[], outer: None };
         let rows = (self.node.rows_fn)(&env)?;
-        // The caller serializes the rows, which copies every shared value.
+        // Charge the full size of every result value, because the caller serializes the rows and thereby copies values
+        // that are shared in memory.
         rows.iter().flatten().try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
         drop(data);
         Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))

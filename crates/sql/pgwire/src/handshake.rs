@@ -6,7 +6,7 @@ use crate::messages::{Reader, Writer, take_message, write_error};
 use crate::{Connection, Key, ProtocolError};
 use auth::{CredentialStore, SaslServer, SaslStep, ScramHash};
 
-/// Codes that take the place of the protocol version in the first message.
+/// Special request codes that a client sends instead of a protocol version in its first message.
 const SSL_REQUEST: i32 = 80_877_103;
 const GSS_REQUEST: i32 = 80_877_104;
 const CANCEL_REQUEST: i32 = 80_877_102;
@@ -39,7 +39,8 @@ pub enum HandshakeStep<'a> {
     Pending(Handshake<'a>),
     /// Send the output, then continue over TLS.
     StartTls(Handshake<'a>),
-    /// The client cancels the statement of the connection with this key. Close this connection.
+    /// The client asks to cancel the statement running on another connection, identified by this key. The caller must
+    /// close the connection that sent the request.
     Cancel(Key),
     /// Authentication failed. Send the output and close the connection.
     Rejected,
@@ -48,8 +49,8 @@ pub enum HandshakeStep<'a> {
 }
 
 impl<'a> Handshake<'a> {
-    /// Starts a handshake. Without `credential_store`, every client is accepted. `key` must be unpredictable: it lets any
-    /// client cancel the statements of this connection.
+    /// Starts a handshake. Without `credential_store`, every client is accepted. `key` must be unpredictable, because
+    /// any client that knows it can cancel this connection's statements.
     #[must_use]
     pub fn new(key: Key, credential_store: Option<&'a dyn CredentialStore>, offers_tls: bool) -> Handshake<'a> {
         Handshake { key, credential_store, offers_tls, input: Vec::new(), login: None }

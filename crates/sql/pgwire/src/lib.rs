@@ -27,7 +27,8 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// The limit on the text of a connection's prepared statements and portals, in bytes.
 const MAX_STATEMENT_TEXT_BYTES: usize = 16 << 20;
 
-/// The limit on unfetched rows in a connection's portals and cursors, in bytes. Above it, no new ones can be opened.
+/// Maximum total size in bytes of the unfetched rows in a connection's portals and cursors. While the limit is
+/// exceeded, the client cannot open another portal or cursor.
 const MAX_BUFFERED_ROW_BYTES: usize = 256 << 20;
 
 /// Maximum number of prepared statements, and of portals, per connection.
@@ -124,7 +125,8 @@ pub struct Connection {
     in_transaction: bool,
 }
 
-/// The reported server version. Clients use it to choose their queries; below 12, they assume an old catalog.
+/// The Postgres version that the server reports. Clients choose their catalog queries based on it, and would assume an
+/// older catalog layout for a version below 12.
 pub const VERSION: &str = "15.0";
 
 impl Connection {

@@ -83,8 +83,9 @@ impl Connection {
         Ok(Some(demand))
     }
 
-    /// Sends the parameter types, and returns the statement text whose columns must be described next. It uses
-    /// placeholder values, since the columns do not depend on them.
+    /// Sends the parameter types of a prepared statement, and returns the SQL text whose result columns must be
+    /// described next. The text has placeholder values for the parameters, because the result columns do not depend on
+    /// the actual values.
     pub fn describe_parameters(&mut self, kinds: &[PgType]) -> String {
         Writer::message(&mut self.output, b't', |to| {
             to.int16(kinds.len() as i16);
@@ -121,7 +122,8 @@ impl Connection {
     /// Sends a portal's next rows, followed by CommandComplete or PortalSuspended.
     pub(super) fn send_portal_rows(&mut self, name: &str, most: usize) {
         let Some(portal) = self.portals.get_mut(name) else { return };
-        // A client that receives exactly as many rows as it requested executes the portal again.
+        // If the portal has at least as many rows as the client requested, report it as suspended, even if no rows
+        // remain. The client then executes the portal again.
         let is_full = portal.rows.len() >= most;
         for row in portal.rows.drain(..most.min(portal.rows.len())) {
             portal.bytes -= row.len();

@@ -36,7 +36,7 @@ fn simple_query_returns_rows() {
 }
 
 #[test]
-fn parameters_are_substituted_and_rows_are_paged() {
+fn extended_query_binds_parameters_and_returns_rows_in_pages() {
     let mut connection = new_connection();
     connection.receive(&message(b'P', b"s\0SELECT $1, '$1'\0\0\0"));
     connection.receive(&message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
@@ -131,17 +131,18 @@ fn client_can_request_tls_only_once() {
     let progress = Handshake::new((1, 0), None, true).receive(&SSL_REQUEST, &mut output);
     let Ok(HandshakeStep::StartTls(handshake)) = progress else { panic!("the server should accept TLS") };
     assert_eq!((output, pending(handshake, &SSL_REQUEST).1), (b"S".to_vec(), b"N".to_vec()));
-    // Bytes received in cleartext must not be treated as encrypted.
+    // Cleartext bytes sent right after the SSLRequest must be rejected. Otherwise they would be processed as if they
+    // had arrived over TLS.
     assert!(Handshake::new((1, 0), None, true).receive(&[&SSL_REQUEST[..], &[0]].concat(), &mut Vec::new()).is_err());
 }
 
 #[test]
-fn another_protocol_is_rejected() {
+fn http_request_on_postgres_port_is_rejected() {
     assert!(Handshake::new((1, 0), None, false).receive(b"GET / HTTP/1.1\r\n\r\n", &mut Vec::new()).is_err());
 }
 
 #[test]
-fn parameter_numbers_and_sizes_are_limited() {
+fn statement_with_too_many_or_too_large_parameters_is_rejected() {
     assert_eq!(substitute_parameters("a $2 $1", |at| Some(at.to_string())).as_deref(), Some("a 1 0"));
     assert_eq!(substitute_parameters("$1 $1 $1", |_| Some("x".repeat(400_000))), None);
     let mut connection = new_connection();
@@ -151,7 +152,8 @@ fn parameter_numbers_and_sizes_are_limited() {
     assert!(String::from_utf8_lossy(connection.output()).contains("54023"));
 }
 
-/// Runs a query on a stack of the size that the service has. Returns the row count or the error code.
+/// Runs a query on a thread with the same stack size as the production service. Returns the row count or the SQLSTATE
+/// error code.
 fn run_query(text: String) -> Result<usize, &'static str> {
     let run = move || {
         let catalog = Catalog::new(Vec::new(), "test", "test");
@@ -167,7 +169,7 @@ fn run_query(text: String) -> Result<usize, &'static str> {
 }
 
 #[test]
-fn nesting_is_accepted_up_to_its_limit_and_rejected_beyond() {
+fn query_nested_beyond_depth_limit_is_rejected() {
     let chained = |count: usize| {
         let queries: String = (1..=count).map(|at| format!(", q{at} AS (SELECT * FROM q{})", at - 1)).collect();
         format!("WITH q0 AS (SELECT 1 AS n){queries} SELECT * FROM q{count}")
@@ -193,7 +195,7 @@ fn nesting_is_accepted_up_to_its_limit_and_rejected_beyond() {
 }
 
 #[test]
-fn values_and_arguments_are_limited() {
+fn query_with_oversized_value_or_wrong_argument_count_is_rejected() {
     for (text, expected) in [
         ("SELECT * FROM generate_series(1, 1000)", Ok(1000)),
         ("SELECT * FROM generate_series(1, 5000000)", Err("54000")),

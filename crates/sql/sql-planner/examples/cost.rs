@@ -1,9 +1,9 @@
 //! Measures the per-record cost of a query: `time cargo run --release --example cost -p thalweg-sql-planner -- count
 //! 1000000`.
 //!
-//! The records are the same as in the `throughput` example of `crates/clients/streams-dsl`, which does the same work
-//! without SQL. The operation is `pass`, `filter`, `count` or `window` over 100-byte values, or `json` to count JSON
-//! objects.
+//! The first argument selects the operation. `pass`, `filter`, `count` and `window` process 100-byte values, and `json`
+//! counts JSON objects. The records are the same as in the `throughput` example of `crates/clients/streams-dsl`, which
+//! does the same work without SQL.
 
 use streams_dsl::{GlobalStores, InputRecord, MemoryStore, StateStore, Task};
 use thalweg_sql_planner::{Catalog, Headers, StatementOutcome};

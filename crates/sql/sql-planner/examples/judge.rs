@@ -81,8 +81,8 @@ struct Result {
     unsupported: bool,
 }
 
-/// The records of all topics. Each carries the sequence number of the input that caused it, so that several topics can
-/// be read in order.
+/// The records of all topics, keyed by topic name. Each record is paired with the sequence number of the input record
+/// that caused it, so that records from several topics can be merged in order.
 #[derive(Default)]
 struct Topics(HashMap<String, Vec<(usize, TestRecord)>>);
 
@@ -105,7 +105,8 @@ fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats
     Ok(registry)
 }
 
-/// Returns the schema ID that a topic's statement expects. Most cases do not list it separately.
+/// Returns the schema ID that a test case's SQL statement specifies for a topic's key or value. Most test cases give
+/// the ID only in the statement.
 fn expected_schema_id(case: &Case<'_>, topic: &str, side: &str) -> Option<i32> {
     let topic = regex::escape(topic);
     let topic_regex = regex::Regex::new(&format!(r"(?i)kafka_topic *= *'{topic}'|CREATE \w+ {topic} "))

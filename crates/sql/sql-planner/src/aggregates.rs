@@ -1,7 +1,8 @@
 //! Aggregate functions.
 //!
-//! Each aggregate's state is a single value, so a state store can hold it like a row. Aggregates that can retract a row
-//! also work on tables, whose rows change.
+//! Each aggregate's state is a single value, so a state store can hold it like a row. Some aggregates can retract a
+//! row, meaning that they can undo its contribution to the state. Those aggregates also work on tables, where an update
+//! replaces an earlier row.
 
 use crate::decimal::Decimal;
 use crate::error::{Result, error_at};
@@ -43,7 +44,8 @@ pub(crate) struct Aggregate {
     pub(crate) overloads: &'static str,
     pub(crate) description: &'static str,
     kind: AggregateKind,
-    /// Whether the aggregate can retract a row that has changed.
+    /// Whether the aggregate can undo the contribution of a row that was updated or deleted. Required for aggregating a
+    /// table.
     pub(crate) can_retract: bool,
 }
 
@@ -327,7 +329,8 @@ impl AggregateCall {
         }
     }
 
-    /// Returns the top items with `item` inserted, or `None` if it does not qualify.
+    /// Inserts `item` into the current top-K `items` and returns the new list. Returns `None` if `item` is not among
+    /// the top K.
     fn insert_top_k(&self, items: &[Value], item: Value) -> Option<Vec<Value>> {
         let rank = |item: &Value| match item {
             Value::Struct(fields) if self.arguments.len() > 1 => fields[0].clone(),
@@ -445,7 +448,8 @@ fn update_sum(state: &mut Value, value: &Value, sign: i64) {
     }
 }
 
-/// Adds the powers of a value to their running sums.
+/// Updates the running sums that statistical aggregates keep in `state`. `powers` computes the terms for `value`, such
+/// as its square. They are added if `sign` is 1 and subtracted if it is -1.
 fn update_moments<T, const N: usize>(state: &mut Value, value: Option<T>, sign: i64, powers: impl Fn(T) -> [f64; N]) {
     let (Value::Array(parts), Some(value)) = (&*state, value) else { return };
     let changed = parts.iter().zip(powers(value)).map(|(part, more)| part.as_f64().unwrap_or(0.0) + more * sign as f64);

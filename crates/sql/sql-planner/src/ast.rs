@@ -120,7 +120,7 @@ pub(crate) struct WithOption {
 pub(crate) enum Item {
     Wildcard,
     QualifiedWildcard(Name),
-    /// `struct->*`.
+    /// `struct->*`, which selects every field of a struct.
     Fields(Expression),
     Value(Expression, Option<Name>),
 }
@@ -130,7 +130,8 @@ pub(crate) struct FromClause {
     /// The source name; empty for a `SELECT` without `FROM`.
     pub(crate) name: Name,
     pub(crate) alias: Option<Name>,
-    /// Subqueries whose rows are concatenated; empty if `name` refers to a source.
+    /// The subqueries that provide the rows, whose results are concatenated. Empty if `name` refers to a stream or
+    /// table.
     pub(crate) queries: Vec<Select>,
     /// Whether to keep only the latest window of each key.
     pub(crate) latest_window_only: bool,

@@ -218,7 +218,7 @@ mod tests {
     use crate::value::Value;
 
     #[test]
-    fn values_are_cast_to_text() {
+    fn cast_to_string_formats_structs_and_doubles_as_java_does() {
         let ty = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::Int))].into());
         let value = Value::Struct(vec![1.into(), Value::from(vec![1.into(), Value::Null])].into());
         assert_eq!(cast(&value, &ty, &Type::String), Some("Struct{A=1,B=[1, null]}".into()));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_cast_to_values() {
+    fn cast_from_string_parses_valid_text_and_rejects_invalid_text() {
         assert_eq!(cast(&"12.7".into(), &Type::String, &Type::Int), Some(12.into()));
         assert_eq!(cast(&"x".into(), &Type::String, &Type::Int), None);
         assert_eq!(["tr", "N", "maybe"].map(parse_boolean), [Some(true), Some(false), None]);

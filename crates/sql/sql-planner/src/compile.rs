@@ -12,7 +12,8 @@ use crate::types::{Type, decimal};
 use crate::value::Value;
 use std::collections::BTreeMap;
 
-/// Maximum number of distinct types in an `IN` list. Each adds a level of nesting.
+/// Maximum number of distinct types in an `IN` list. The limit is needed because each type adds a level of nesting to
+/// the compiled expression.
 const MAX_IN_LIST_TYPES: usize = 50;
 
 /// The role of a column in its source.
@@ -112,7 +113,8 @@ impl<'a> Compiler<'a> {
 
     pub(crate) fn compile(&mut self, written: &Expression) -> Result<Expr> {
         self.count_operators(written.pos, 1)?;
-        // Chains of operators recurse deepest, so they avoid the large stack frame of `compile_non_binary`.
+        // Handle binary operators here instead of in `compile_non_binary`. Long operator chains cause the deepest
+        // recursion, and that function has a large stack frame.
         let compiled = match (self.compile_special_call(written)?, &written.kind) {
             (Some(call), _) => Ok(call),
             (None, Written::Binary(operator, a, b)) => self.compile_binary(written.pos, *operator, a, b),
@@ -124,7 +126,8 @@ impl<'a> Compiler<'a> {
         Ok(compiled)
     }
 
-    /// Counts operators. `BETWEEN`, `IN` and `CASE` repeat their operand, so the text does not bound their number.
+    /// Adds `operators` to the size of the compiled expression, and fails if the size limit is exceeded. Limiting the
+    /// SQL text is not enough, because `BETWEEN`, `IN` and `CASE` duplicate their operand when compiled.
     fn count_operators(&mut self, at: usize, operators: usize) -> Result<()> {
         self.size += operators;
         if self.size > EXPRESSION_SIZE_MAX {
@@ -133,7 +136,8 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Returns `None` unless [`CallResolver`] handles the expression.
+    /// Compiles an aggregate or table function call through the [`CallResolver`]. Returns `None` if the resolver does
+    /// not handle the expression.
     fn compile_special_call(&mut self, written: &Expression) -> Result<Option<Expr>> {
         let Some(calls) = self.call_resolver.take() else { return Ok(None) };
         let resolved = calls.resolve_call(self, written);

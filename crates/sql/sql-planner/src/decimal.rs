@@ -6,7 +6,7 @@ use std::fmt;
 /// Maximum number of digits.
 pub(crate) const MAX_PRECISION: u32 = 38;
 
-/// `unscaled / 10^scale`.
+/// An exact decimal number whose value is `unscaled / 10^scale`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decimal {
     pub(crate) unscaled: i128,
@@ -128,7 +128,8 @@ impl Decimal {
         if by.unscaled == 0 {
             return None;
         }
-        // Use long division, one digit at a time, so that intermediate values stay close to the divisor's size.
+        // Use long division, one digit at a time, to avoid overflow. Intermediate values then stay close to the size of
+        // the divisor.
         let (mut rest, divisor) = (self.unscaled.unsigned_abs(), by.unscaled.unsigned_abs());
         let mut quotient = i128::try_from(rest / divisor).ok()?;
         rest %= divisor;
@@ -161,7 +162,7 @@ impl Decimal {
     }
 
     pub(crate) fn to_f64(self) -> f64 {
-        // Parse the decimal text to get the nearest double.
+        // Convert through text, because parsing the decimal digits yields the nearest double.
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 

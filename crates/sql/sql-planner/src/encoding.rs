@@ -51,14 +51,14 @@ mod tests {
     use super::{base64, decode_hex, encode_hex, md5, read_base64};
 
     #[test]
-    fn md5_digests() {
+    fn md5_matches_rfc_1321_test_vectors() {
         assert_eq!(encode_hex(&md5(b"")), "d41d8cd98f00b204e9800998ecf8427e");
         assert_eq!(encode_hex(&md5(b"message digest")), "f96b697d7cb7938d525a2f31aaf161d0");
         assert_eq!(encode_hex(&md5(&[b'1'; 60])).len(), 32);
     }
 
     #[test]
-    fn encodings_round_trip() {
+    fn base64_and_hex_encodings_round_trip() {
         for (bytes, text) in [("", ""), ("a", "YQ=="), ("ab", "YWI="), ("abc", "YWJj")] {
             assert_eq!(base64(bytes.as_bytes()), text);
             assert_eq!(read_base64(text).as_deref(), Some(bytes.as_bytes()));

@@ -12,7 +12,8 @@ pub struct SqlError {
     pub pos: usize,
     /// Whether the statement is valid but not implemented yet.
     pub is_unsupported: bool,
-    /// The name of an unknown stream or table. A topic with this name may exist.
+    /// If the error is about an unknown stream or table, the name that was not found. A topic with that name may still
+    /// exist.
     pub missing_source: Option<String>,
 }
 

@@ -101,7 +101,8 @@ pub(crate) enum ExprKind {
     HigherOrder(HigherOrderFn, Vec<Expr>, Vec<Expr>),
 }
 
-/// Calls `$look` on each child expression, borrowed in the same way as `$kind`.
+/// Calls `$look` on each child expression of `$kind`. The children are borrowed mutably if `$kind` is a mutable
+/// reference.
 macro_rules! visit_parts {
     ($kind:expr, $look:ident) => {
         match $kind {
@@ -293,7 +294,8 @@ impl Expr {
         match &self.kind {
             ExprKind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
             ExprKind::Cast(a) => match a.eval(scope) {
-                // A cast can add fields to every struct of an array.
+                // Charge the budget before casting, because the result can be much larger than the input: a cast can
+                // add fields to every struct in an array.
                 value if scope.budget.try_allocate(size(&value, &self.ty, VALUE_BYTES_MAX)) => {
                     cast(&value, &a.ty, &self.ty).unwrap_or_default()
                 }
@@ -348,7 +350,8 @@ fn eval_all(parts: &[Expr], scope: Scope<'_>) -> Vec<Value> {
     parts.iter().map(|part| part.eval(scope).into_owned()).collect()
 }
 
-/// Evaluates `AND` if `decisive` is false, and `OR` if it is true.
+/// Evaluates `a AND b` or `a OR b` with short-circuiting. `decisive` is the operand value that determines the result by
+/// itself: false for `AND` and true for `OR`.
 fn eval_and_or<'a>(a: &'a Expr, b: &'a Expr, scope: Scope<'a>, decisive: bool) -> Cow<'a, Value> {
     let is_decided = |value: &Value| matches!(value, Value::Boolean(value) if *value == decisive);
     let first = a.eval(scope);
@@ -467,7 +470,7 @@ mod tests {
     use super::matches_like;
 
     #[test]
-    fn like() {
+    fn like_pattern_matches_wildcards_and_honors_escape_character() {
         let tests =
             [("abc", "a%", true), ("abc", "%b%", true), ("abc", "_b_", true), ("abc", "%b", false), ("", "%", true)];
         for (text, pattern, expected) in tests {

@@ -9,13 +9,14 @@ use crate::types::Type;
 /// The key and value of a sample record.
 pub type Sample<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
-/// Infers a stream over a topic. The columns are the fields of its schemas or JSON objects, or else the whole value as
-/// text.
+/// Infers a stream definition from a topic's sample records. The columns are the fields of the records' schemas or JSON
+/// objects. If there are no such fields, the whole value becomes one text column.
 pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: Option<&Registry>) -> Source {
     let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
     let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
     let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
-    // Numeric keys also start with a zero byte, like the magic byte, so query the registry only if the values use it.
+    // Look up key schemas only if the values have registered schemas. A plain numeric key often starts with a zero byte
+    // and could be mistaken for a schema ID prefix.
     let registered_key =
         registry.filter(|_| registered.is_some()).and_then(|registry| infer_from_schemas(registry, &keys));
     let mut value = value_layout(registered, &values);
@@ -71,7 +72,8 @@ fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format,
     let format = read.first()?.0.format();
     let types = read.iter().map(|(codec, _)| codec.shape.to_type(NameCase::Upper));
     let ty = types.reduce(|all, ty| ty.common_supertype(&all).unwrap_or(all))?;
-    // A JSON Schema need not list the properties of its objects.
+    // A JSON Schema does not have to list an object's properties. If it lists none, infer the fields from the sample
+    // data.
     let texts: Vec<&[u8]> = read.iter().map(|(_, text)| text.as_bytes()).collect();
     let unlisted = (format == "JSON_SR" && !matches!(ty, Type::Struct(_))).then(|| infer_fields(&texts)).flatten();
     Some((Format::SchemaBased(format), unlisted.map_or(ty, |fields| Type::Struct(fields.into()))))
@@ -81,8 +83,8 @@ fn text_or_bytes(samples: &[&[u8]]) -> Type {
     if samples.iter().all(|sample| std::str::from_utf8(sample).is_ok()) { Type::String } else { Type::Bytes }
 }
 
-/// Infers the key type: a string if the keys are printable, else a number as written by Kafka's serializers, else
-/// bytes.
+/// Infers the key type from sample keys. Tries, in order: a string if the keys are printable, a number as written by
+/// Kafka's serializers, and bytes.
 fn key_type(keys: &[&[u8]]) -> Type {
     let is_text = |key: &&[u8]| std::str::from_utf8(key).is_ok_and(|key| !key.contains(|ch: char| ch.is_control()));
     match () {

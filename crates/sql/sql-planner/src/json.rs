@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_coerced_to_column_types() {
+    fn json_values_are_coerced_to_declared_column_types() {
         let ty = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::String))].into());
         let text = r#" { "b" : [ "x\n\u00e9\ud83d\ude00", 1, {"c" : [ 2 ]}, null ], "other": {"a": [1]}, "a": "7" } "#;
         let expected = r#"{"A":7,"B":["x\né😀","1","{\"c\":[2]}",null]}"#;

@@ -1,6 +1,7 @@
-//! Limits on what a statement can make the engine build.
+//! Limits on the size of the types, expressions and values that a SQL statement can create.
 //!
-//! A short statement can describe a huge type, expression or value, because each of them can contain another one twice.
+//! A short statement can describe a huge type, expression or value, because each level of nesting can include the level
+//! below it twice, which doubles the size.
 
 use crate::error::{Result, error_at};
 use crate::types::Type;
@@ -19,7 +20,8 @@ pub(crate) const MAX_SUBSTITUTED_BYTES: usize = 1 << 20;
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum total size in bytes of the values that one evaluation creates. Bounds the running time of nested lambdas.
 const MAX_WORK_BYTES: u64 = 4 << 30;
-/// Work charged for each value in addition to its size.
+/// Fixed cost that each created value adds to the evaluation's work total, on top of the value's size in bytes. The
+/// total is limited by `MAX_WORK_BYTES`.
 const WORK_PER_VALUE: u64 = 256;
 
 /// Checks the depth and size of a type. `at` is the position for the error.
@@ -57,7 +59,8 @@ impl EvalBudget {
         self.work.get() > MAX_WORK_BYTES
     }
 
-    /// Returns whether a value of `bytes` can be created. If not, the budget is exceeded from then on.
+    /// Returns whether a value of size `bytes` fits in the evaluation's budget. If the value does not fit, the budget
+    /// is marked as exceeded, so all later allocations fail too.
     pub(crate) fn try_allocate(&self, bytes: usize) -> bool {
         if self.memory.get().saturating_add(bytes) > VALUE_BYTES_MAX {
             self.work.set(u64::MAX);
@@ -65,7 +68,8 @@ impl EvalBudget {
         !self.is_exceeded()
     }
 
-    /// Creates a value of type `ty` and charges it. Returns `NULL` if the budget is exceeded.
+    /// Calls `create` to build a value of type `ty` and counts the value's size against the budget. Returns `NULL` if
+    /// the budget is exceeded.
     pub(crate) fn create(&self, ty: &Type, create: impl FnOnce() -> Value) -> Value {
         if self.is_exceeded() {
             return Value::Null;
@@ -80,7 +84,7 @@ impl EvalBudget {
         value
     }
 
-    /// Runs `work`, and releases the memory that it has charged.
+    /// Runs `work`, then returns the memory that `work` used to the budget.
     pub(crate) fn with_scoped_memory<T>(&self, work: impl FnOnce() -> T) -> T {
         let before = self.memory.get();
         let done = work();
@@ -89,8 +93,8 @@ impl EvalBudget {
     }
 }
 
-/// Returns the bytes that `value` takes as type `ty`, counting shared parts each time and field names once per struct.
-/// Stops counting above `limit`.
+/// Returns the size in bytes of `value`, which has type `ty`. A shared element is counted every time it appears, and
+/// field names are counted once per struct value. Counting stops as soon as the total exceeds `limit`.
 pub(crate) fn size(value: &Value, ty: &Type, limit: usize) -> usize {
     let mut total = 0;
     let mut add = |bytes: usize, part: &Value, ty: &Type| {
@@ -131,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn named_types_cannot_grow_without_bound() {
+    fn create_type_is_rejected_once_nesting_exceeds_depth_or_size_limit() {
         for (pattern, accepted) in [("ARRAY<#>", 63), ("STRUCT<a #, b #>", 16)] {
             let mut catalog = Catalog::new(|| 0);
             catalog.execute("CREATE TYPE t0 AS INT").expect("the type should be created");
@@ -144,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_cannot_grow_without_bound() {
+    fn define_is_rejected_once_repeated_substitution_exceeds_size_limit() {
         let mut catalog = Catalog::new(|| 0);
         catalog.execute("DEFINE v = 'x'").expect("the variable should be defined");
         assert!((0..24).any(|_| catalog.execute("DEFINE v = '${v}${v}'").is_err()));

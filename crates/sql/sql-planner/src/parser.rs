@@ -148,7 +148,7 @@ impl Parser {
         is
     }
 
-    /// Returns a syntax error stating that `expected` was expected at the current token.
+    /// Returns a syntax error for the current token. `expected` describes what the parser expected to find instead.
     pub(crate) fn expected<T>(&self, expected: &str) -> Result<T> {
         let found = match self.peek() {
             TokenType::Word(word) => word.clone(),

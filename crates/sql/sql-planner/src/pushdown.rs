@@ -1,7 +1,8 @@
 //! Predicate pushdown: determines which records of a topic a transient query must read.
 //!
-//! A key lookup needs one row, and a condition on time or offset lets the read start there. The query's conditions are
-//! still applied to everything that is read, so the bounds may be too wide but must never be too narrow.
+//! A key lookup needs only one row, and a lower bound on the timestamp or offset lets the query skip earlier records.
+//! The query's conditions are still applied to every record that is read, so the computed bounds may include extra
+//! records but must never exclude a matching one.
 
 use crate::cast::{cast, is_implicit_cast};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
@@ -15,7 +16,8 @@ use crate::value::Value;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Maximum number of keys in a lookup. With more keys, all rows are read.
+/// Maximum number of keys that a query can look up individually. If the conditions match more keys, the query reads all
+/// rows instead.
 const KEYS_MAX: usize = 1000;
 
 /// The records that a query needs from one source.
@@ -23,13 +25,14 @@ const KEYS_MAX: usize = 1000;
 pub struct ReadFilter {
     /// The stream or table.
     pub source: Arc<Source>,
-    /// The required keys without window suffix, as returned by [`Source::canonical_key`]. `None` means all keys.
+    /// The keys that the query needs, in the form returned by [`Source::canonical_key`] but without a window suffix.
+    /// `None` means that all keys are needed.
     pub keys: Option<Vec<Vec<u8>>>,
     /// The earliest required record timestamp, in milliseconds since the Unix epoch.
     pub min_timestamp_ms: Option<i64>,
-    /// The only required partition, if any.
+    /// The single partition that the query needs to read, or `None` if it needs all partitions.
     pub partition: Option<i32>,
-    /// The required offset range.
+    /// The range of offsets that the query needs to read.
     pub offsets: Range<i64>,
 }
 
@@ -38,7 +41,8 @@ impl ReadFilter {
         ReadFilter { source: source.clone(), keys: None, min_timestamp_ms: None, partition: None, offsets: 0..i64::MAX }
     }
 
-    /// Applies a bound on a pseudo column: 0 is the timestamp, 1 the partition and 2 the offset.
+    /// Narrows the filter using a comparison between a pseudo column and `value`. `column` is 0 for `ROWTIME`, 1 for
+    /// `ROWPARTITION` and 2 for `ROWOFFSET`.
     fn apply_bound(&mut self, column: usize, comparison: ComparisonOp, value: i64) {
         let (from, to) = match comparison {
             ComparisonOp::Equal => (value, value.saturating_add(1)),
@@ -49,7 +53,8 @@ impl ReadFilter {
             ComparisonOp::NotEqual => return,
         };
         match column {
-            // A timestamp extracted from a column says nothing about the position in the log.
+            // Use a `ROWTIME` bound only if `ROWTIME` is the Kafka record timestamp. A timestamp extracted from a
+            // column cannot be used to seek in the log.
             0 if self.source.time.is_none() && from > 0 => {
                 self.min_timestamp_ms = self.min_timestamp_ms.max(Some(from))
             }
@@ -72,7 +77,8 @@ impl TransientQuery {
         let mut needed = ReadFilter::unfiltered(source);
         let mut tests = Vec::new();
         self.plan.filter.iter().for_each(|test| collect_conjuncts(test, &mut tests));
-        // The latest window cannot be determined from only part of the log.
+        // If the query selects the latest window of each key, ignore bounds on pseudo columns, because finding the
+        // latest window requires reading the whole log.
         let declared_count = if relation.window == source.window { source.columns.len() } else { usize::MAX };
         for (column, comparison, value) in tests.iter().filter_map(|test| as_column_comparison(test)) {
             if let Some(value) = value.as_i64().filter(|_| column >= declared_count) {
@@ -85,8 +91,8 @@ impl TransientQuery {
 }
 
 impl Plan {
-    /// Returns the key of the only possible result row, if the plan reads one table and its conditions fix the whole
-    /// key.
+    /// Returns the key to look up if the plan reads a single table and its conditions specify one value for every key
+    /// column, so that at most one row can match.
     pub(crate) fn point_lookup_key(&self) -> Option<Vec<u8>> {
         let Node::Source(source, _) = &self.relation.node else { return None };
         let mut tests = Vec::new();
@@ -144,13 +150,14 @@ fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
     }
 }
 
-/// Returns whether equal values of this type always serialize to equal key bytes. This is not true for 0.0 and -0.0,
-/// for example.
+/// Returns whether equal values of this type always serialize to the same key bytes. Floating-point values do not: for
+/// example, 0.0 and -0.0 are equal but serialize differently.
 fn has_canonical_encoding(ty: &Type) -> bool {
     matches!(ty, Type::Int | Type::BigInt | Type::String | Type::Boolean | Type::Date | Type::Time | Type::Timestamp)
 }
 
-/// Matches a comparison of a column with a constant. The constant is returned in the column's type.
+/// If `test` compares a column with a constant, returns the column index, the operator, and the constant converted to
+/// the column's type.
 fn as_column_comparison(test: &Expr) -> Option<(usize, ComparisonOp, Value)> {
     let ExprKind::Compare(comparison, a, b) = &test.kind else { return None };
     let ((column, ty), comparison, constant) = match (referenced_column(a), referenced_column(b)) {

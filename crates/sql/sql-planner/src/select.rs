@@ -170,7 +170,8 @@ impl Parser {
             return Ok(queries.remove(0));
         }
         let last = queries.last_mut().expect("there is at least one query");
-        // The trailing clauses apply to the whole union.
+        // `ORDER BY`, `EMIT`, `LIMIT` and `PARTITION BY` were parsed as part of the last query, but they apply to the
+        // whole union.
         let (order_by, emit, limit) = (std::mem::take(&mut last.order_by), last.emit.take(), last.limit.take());
         let partition_by = std::mem::take(&mut last.partition_by);
         Ok(Select { partition_by, order_by, emit, limit, ..select_from_union(at, queries, is_distinct) })
@@ -188,8 +189,8 @@ impl Parser {
         Ok(())
     }
 
-    /// Adds to the query count and checks the limit. Each use of a common table expression counts again, including its
-    /// nested queries.
+    /// Adds `more` to the number of queries in the statement, and fails if the total exceeds `QUERIES_MAX`. A common
+    /// table expression and its nested queries are counted every time the expression is used.
     fn count_queries(&mut self, more: usize) -> Result<()> {
         self.queries += more;
         match self.queries > QUERIES_MAX {

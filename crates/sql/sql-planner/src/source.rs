@@ -20,9 +20,9 @@ pub(crate) const PSEUDO_COLUMNS: [&str; 5] = ["ROWTIME", "ROWPARTITION", "ROWOFF
 /// How windows are encoded in a topic's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Windowing {
-    /// The key ends with the window start. All windows have this size.
+    /// Fixed-size time windows of the given duration. The serialized key ends with the window's start timestamp.
     Time(Duration),
-    /// The key ends with the session's end and start.
+    /// Session windows. The serialized key ends with the session's end timestamp followed by its start timestamp.
     Session,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct TimeColumn {
 /// The options of `WITH (..)` that describe a topic. `None` means that the statement leaves the option out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicSettings {
-    /// `PARTITIONS`.
+    /// The `PARTITIONS` option: the topic's partition count.
     pub partitions: Option<i32>,
     /// `REPLICAS`: the replication factor.
     pub replicas: Option<i16>,
@@ -183,14 +183,15 @@ impl Source {
         self.window
     }
 
-    /// Serializes a key given as JSON, without a window suffix. For `DELIMITED`, a JSON string is used as the line
-    /// itself.
+    /// Serializes a key given as JSON, without a window suffix. For the `DELIMITED` format, the contents of a JSON
+    /// string are used directly as the delimited text.
     #[must_use]
     pub fn key_from_json(&self, json: &str) -> Option<Vec<u8>> {
         self.key.json_to_bytes(json)
     }
 
-    /// Serializes a value given as JSON. For `DELIMITED`, a JSON string is used as the line itself.
+    /// Serializes a value given as JSON. For the `DELIMITED` format, the contents of a JSON string are used directly as
+    /// the delimited text.
     #[must_use]
     pub fn value_from_json(&self, json: &str) -> Option<Vec<u8>> {
         self.value.json_to_bytes(json)
@@ -450,7 +451,8 @@ pub(crate) struct FormatDefaults {
     pub(crate) value: Option<Format>,
     pub(crate) is_wrapped: bool,
     pub(crate) registry: Option<Registry>,
-    /// Whether the statement was accepted earlier, so that the registry's current contents must not change its meaning.
+    /// Whether a previously accepted statement is being replayed. If so, schemas in the registry are ignored, because
+    /// they may have changed since the statement was accepted.
     pub(crate) is_restoring: bool,
 }
 
@@ -475,7 +477,8 @@ impl FormatDefaults {
         Ok((key, with_schemas(Layout::new(value_format, values, wraps_one), KeyOrValue::Value)?))
     }
 
-    /// Returns the registry if its schemas should be used to complete and validate the statement.
+    /// Returns the schema registry to use for inferring and validating columns, or `None` if the registry should not be
+    /// consulted.
     pub(crate) fn registry_for_inference(&self) -> Option<&Registry> {
         self.registry.as_ref().filter(|_| !self.is_restoring)
     }

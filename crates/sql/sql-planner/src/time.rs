@@ -387,8 +387,8 @@ fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &
     Some(())
 }
 
-/// Consumes one of `names` and returns its index. Matches three-letter abbreviations if the pattern has at most three
-/// letters.
+/// Consumes one of `names` from the start of `rest` and returns its index. `count` is the number of pattern letters: up
+/// to three, as in `MMM`, match a three-letter abbreviation, and more match the full name.
 fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
     names.iter().position(|name| {
         let length = if count > 3 { name.len() } else { 3 };
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_round_trip() {
+    fn datetime_patterns_round_trip_through_parse_and_format() {
         for (pattern, text) in [
             ("yyyy-MM-dd HH:mm:ss.SSS", "2020-02-29 13:04:05.678"),
             ("yyyyMMddHHmmssSSS", "20200229130405678"),

@@ -49,7 +49,7 @@ impl Type {
         Type::Map(Arc::new(key), Arc::new(value))
     }
 
-    /// Returns the entry type of a map that is encoded as an array.
+    /// Returns the type `STRUCT<key, value>`, which is the element type when a map is encoded as an array of entries.
     pub(crate) fn map_entry(key: &Type, value: &Type) -> Type {
         Type::Struct([("key".to_owned(), key.clone()), ("value".to_owned(), value.clone())].into())
     }
@@ -144,7 +144,8 @@ impl Type {
     }
 }
 
-/// Returns a decimal type. If the precision exceeds the maximum, it is reduced and the scale is kept.
+/// Returns a decimal type with the given precision and scale. A precision above the maximum is reduced to the maximum
+/// without changing the scale.
 pub(crate) fn decimal(precision: u32, scale: u32) -> Type {
     let scale = scale.min(MAX_PRECISION);
     Type::Decimal(precision.clamp(scale.max(1), MAX_PRECISION), scale)

@@ -72,7 +72,8 @@ impl Value {
         }
     }
 
-    /// Converts a number to an integer, and a date or time to its days or milliseconds.
+    /// Returns the value as an integer. A date yields days since the Unix epoch, and a time or timestamp yields
+    /// milliseconds.
     pub(crate) fn as_i64(&self) -> Option<i64> {
         match self {
             Value::Int(number) | Value::Date(number) | Value::Time(number) => Some(i64::from(*number)),
@@ -280,7 +281,8 @@ fn read_block<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 fn read_list<T>(bytes: &mut &[u8], mut one: impl FnMut(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
     let count = read_length(bytes)?;
-    // Each item takes at least one byte, so a corrupt count cannot cause a large allocation.
+    // Cap the capacity at the remaining input length, so that a corrupt count cannot cause a large allocation. Every
+    // item takes at least one byte.
     let mut all = Vec::with_capacity(count.min(bytes.len()));
     for _ in 0..count {
         all.push(one(bytes)?);
@@ -319,7 +321,7 @@ mod tests {
     use streams_dsl::Datum;
 
     #[test]
-    fn rows_round_trip() {
+    fn rows_round_trip_through_binary_encoding() {
         let number = Value::decimal(Decimal::parse("-1.50").expect("the decimal should parse"));
         let map = Value::map([("b".into(), 2.into()), ("a".into(), Value::Null), ("b".into(), 3.into())]);
         let nested = Value::Struct(vec![Value::Date(1), map, Value::Bytes([1, 2].as_slice().into())].into());

@@ -204,7 +204,7 @@ fn testdata_cases_produce_expected_output() {
     assert!(count > 20, "only {count} cases were found");
 }
 
-/// Thread stacks are small, so a user with only query permission could otherwise crash the node with a stack overflow.
+/// Without a nesting limit, any user who may run queries could crash the node by overflowing a thread's small stack.
 #[test]
 fn deeply_nested_statements_are_rejected() {
     const BYTES: usize = 20_000;

@@ -1,8 +1,10 @@
-//! Serves Postgres clients: `psql`, drivers for any language, and the tools built on them.
+//! Serves Postgres clients such as `psql`, language drivers, and the tools built on those drivers.
 //!
-//! Access is read-only. If the cluster has users, clients authenticate as one of them and see only what that user may
-//! read; otherwise the port should be reachable only from this machine. Queries about tables and types are served from
-//! a catalog in the Postgres dialect, as are queries that Thalweg's SQL does not support.
+//! Access is read-only. If the cluster has users, a client authenticates as one of them and sees only what that user
+//! may read. If the cluster has no users, the port should be reachable only from the local machine.
+//!
+//! Two kinds of queries are evaluated in the Postgres dialect instead of Thalweg's SQL: catalog queries about tables
+//! and types, and queries that Thalweg's SQL does not support.
 
 mod login;
 mod session_statements;
@@ -28,12 +30,13 @@ use tables::{CatalogVersion, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
-/// The maximum number of sessions, as `max_connections` defaults to in PostgreSQL.
+/// Maximum number of concurrent sessions. Matches the default of PostgreSQL's `max_connections`.
 const SESSIONS_MAX: usize = 100;
 
-/// The maximum size of the results that one query message may buffer before its next statement runs.
+/// Maximum size of the buffered results of a query message that contains several statements. Once the limit is
+/// exceeded, the client gets an error and the remaining statements are not run.
 const MAX_SCRIPT_OUTPUT_BYTES: usize = 64 << 20;
-/// The maximum input that is buffered while a statement runs.
+/// Maximum number of bytes of pipelined client messages that are buffered while a statement runs.
 const MAX_PIPELINED_BYTES: usize = 1 << 20;
 
 /// Returns the limits for a Postgres listener. One address can use at most half of the sessions.
@@ -54,7 +57,8 @@ struct Server {
 
 struct OpenSession {
     user: Option<String>,
-    /// Cancels the running statement. It is dropped with the session.
+    /// Notified to cancel the session's running statement. The reference is weak, because the `Notify` is dropped when
+    /// the session ends.
     cancel: Weak<Notify>,
 }
 
@@ -71,7 +75,7 @@ pub async fn serve_postgres(
 }
 
 impl Server {
-    /// Checks the limits on sessions: of the user, of the client's address, and of the port.
+    /// Admits a new session if the per-user, per-address and per-listener session limits allow it.
     fn admit_session(&self, stream: &Stream, user: Option<&str>) -> Result<BusyGuard, LimitError> {
         let mut sessions = self.sessions.borrow_mut();
         sessions.retain(|_, session| session.cancel.strong_count() > 0);
@@ -88,7 +92,8 @@ impl Server {
 
     async fn serve(self: Rc<Self>, stream: Stream) -> io::Result<()> {
         let host = stream.connection().address();
-        // The first half is shown as a process ID, which clients expect to be positive.
+        // Generate the session's cancellation key. Clients treat `id` as a backend process ID and expect it to be
+        // positive, so its sign bit is cleared below.
         let [id, secret] = [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
         let key = (id & i32::MAX, secret);
         let accounts = self.credentials.as_deref().map(|accounts| accounts as &dyn CredentialStore);
@@ -223,7 +228,8 @@ impl Client {
     /// Runs a statement and sends its result. Returns false if it failed.
     async fn run_and_respond(&mut self, text: &str, mut with_columns: bool, connection: &mut Connection) -> bool {
         if with_columns && StatementWords::new(text).parse_sleep().is_some() {
-            // Send the row description first, so that clients that cancel the sleep have already received it.
+            // For `pg_sleep`, send the row description before sleeping, so that a client that cancels the statement has
+            // already received it.
             connection.columns(&[Column { name: "pg_sleep".to_owned(), ty: PgType::VOID }]);
             with_columns = false;
         }

@@ -33,7 +33,7 @@ const QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts { stall_timeout: Duration::f
 pub struct Engine {
     shared: Arc<EngineShared>,
     requests: mpsc::Sender<EngineRequest>,
-    /// The worker threads, which are joined on drop.
+    /// The worker threads, which are joined when the engine is dropped.
     _threads: QueryThreadPool,
 }
 
@@ -107,7 +107,7 @@ impl Entry {
     }
 }
 
-/// Keeps the running queries in sync with the command topic, and handles statements that change it.
+/// Keeps the running queries in sync with the command topic, and executes the statements that write to that topic.
 async fn run_engine_loop(
     client: Client,
     shared: Arc<EngineShared>,
@@ -149,8 +149,8 @@ async fn run_engine_loop(
     }
 }
 
-/// Starts, pauses, resumes and terminates queries to match the stored ones. `running` holds the definitions that were
-/// last applied.
+/// Starts, pauses, resumes and terminates queries so that they match the definitions stored in the command topic.
+/// `running` holds the definitions that were last applied.
 async fn reconcile_queries(
     shared: &EngineShared,
     queries: &mut Queries,
@@ -174,7 +174,7 @@ async fn reconcile_queries(
                 tracing::warn!(%error, "failed to pause or resume query {id}");
             }
         } else {
-            // The new version of a query keeps the offsets and the state of the old one.
+            // Stop the replaced query without purging it, because the new version resumes from its offsets and state.
             queries.stop(id).await;
             match query.plan(&shared.schemas()) {
                 Ok(plan) => {

@@ -1,8 +1,8 @@
 //! Feeds a transient query with the records of its topics.
 //!
-//! A query over several topics receives records in timestamp order: while a partition may still deliver an earlier
-//! record, the others wait. Past the end offsets that the topics had at the start, records are processed as they
-//! arrive.
+//! A query over several topics receives records in timestamp order, so a record is held back while another partition
+//! may still deliver an earlier one. This applies up to the end offsets that the topics had when the query started.
+//! Later records are processed as they arrive.
 
 use crate::error::Error;
 use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
@@ -126,7 +126,8 @@ impl<'a> TransientQueryFeed<'a> {
         starts_late: bool,
     ) -> Result<TransientQueryFeed<'a>, Error> {
         let local = Local::new(query).map_err(Error::other)?;
-        // Persistent queries write transactionally, and aborted records must not be visible.
+        // Read only committed records, because persistent queries write their results in transactions that may be
+        // aborted.
         let isolation = Isolation::ReadCommitted;
         let options = ConsumerOptions { isolation, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
@@ -255,7 +256,8 @@ impl<'a> TransientQueryFeed<'a> {
         failed.map_or(Ok(()), |error| Err(Error::other(error)))
     }
 
-    /// Processes buffered records for as long as no partition can still deliver an earlier one.
+    /// Processes buffered records in timestamp order. Stops when a partition may still deliver a record with an earlier
+    /// timestamp than the next buffered one.
     fn process_in_time_order(&mut self) -> Result<(), Error> {
         while self.partitions.iter().all(|state| state.buffered_count > 0 || state.is_at_end) {
             let Some((number, Timestamp(timestamp), record)) = self.group.take_next() else { break };
@@ -279,7 +281,7 @@ async fn offset_range(client: &Client, topic: &str, partition: i32, needed: &Rea
     let (mut start, end) = client.offset_range(topic, partition, Isolation::ReadCommitted).await?;
     if let Some(since) = needed.min_timestamp_ms {
         start = match client.list_offset(topic, partition, since, Isolation::ReadCommitted).await?.0 {
-            // No record is that recent.
+            // The partition has no record at or after the requested timestamp, so there is nothing to read.
             -1 => end,
             first => start.max(first),
         };

@@ -13,7 +13,8 @@ use std::time::Duration;
 use streams::{SharedStateDir, TableReplica};
 use tokio::sync::watch;
 
-/// Maximum number of materialized tables. Further tables are read from their topics.
+/// Maximum number of materialized tables. Once the limit is reached, lookups in any other table read that table's topic
+/// instead.
 const MAX_MATERIALIZED_TABLES: usize = 100;
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -23,12 +24,13 @@ type MaterializeResult = Option<Result<Arc<TableReplica>, Error>>;
 pub(crate) struct MaterializedTables {
     state_dir: SharedStateDir,
     spawner: Spawner,
-    /// A copy stops updating once its last receiver is dropped.
+    /// The local copy of each materialized table. A copy stops updating once the last receiver of its watch channel is
+    /// dropped.
     tables: Mutex<BTreeMap<String, watch::Receiver<MaterializeResult>>>,
     stopped: watch::Receiver<bool>,
 }
 
-/// Subdirectory of the state directory that stores the copies.
+/// Subdirectory of the state directory that stores the local copies of materialized tables.
 const SUBDIR: &str = "copies";
 
 impl MaterializedTables {
@@ -42,8 +44,8 @@ impl MaterializedTables {
         Ok(MaterializedTables { state_dir, spawner, tables: Mutex::default(), stopped })
     }
 
-    /// Returns the copy of a table, once it contains everything that the table had at the first lookup. Returns `None`
-    /// if the table must be read from its topic.
+    /// Returns the local copy of a table, creating the copy on the first lookup. Waits until the copy has loaded all
+    /// rows that existed at that first lookup. Returns `None` if the table must be read from its topic instead.
     pub(crate) async fn get_or_materialize(&self, table: &Arc<Source>) -> Result<Option<Arc<TableReplica>>, Error> {
         let name = table.declaration();
         let (ready, new_sender) = {
@@ -70,7 +72,7 @@ impl MaterializedTables {
                 Ok(Some(copy))
             }
             Ok(Some(Err(error))) => {
-                // Let the next lookup retry.
+                // Remove the failed entry, so that the next lookup tries to materialize the table again.
                 self.tables.lock().remove(&name);
                 Err(error)
             }
@@ -84,7 +86,7 @@ impl MaterializedTables {
     }
 }
 
-/// Creates a copy and keeps it up to date until it is no longer referenced.
+/// Loads a table into a local copy, and keeps the copy up to date until nothing references it.
 async fn materialize(
     state_dir: SharedStateDir,
     table: Arc<Source>,

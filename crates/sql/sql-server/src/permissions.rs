@@ -1,7 +1,8 @@
 //! Authorization of SQL users.
 //!
-//! The engine connects to the brokers as the node. It therefore checks the ACLs of the user that it works for: when a
-//! statement is executed, and every few seconds while a persistent query runs.
+//! The engine connects to the brokers with the node's identity, so the brokers do not enforce the SQL user's ACLs. The
+//! engine checks those ACLs itself when it executes a statement, and again every few seconds while a persistent query
+//! runs.
 
 use crate::error::Error;
 use crate::registry::BuiltInRegistry;
@@ -58,7 +59,8 @@ impl Permissions {
         Err(Error::Forbidden(format!("{} is not authorized to {operation} {resource}", self.user.principal)))
     }
 
-    /// Requires one of `choices`. If none is allowed, the error and the audit log name the first.
+    /// Checks that the user is allowed at least one of the operations in `choices`. If none is allowed, the first
+    /// choice is reported in the error and the audit log.
     pub(crate) fn require_any(&self, choices: &[(Operation, Resource<'_>)]) -> Result<(), Error> {
         let allowed = choices.iter().find(|(operation, resource)| self.allows(*operation, *resource));
         allowed.or(choices.first()).map_or(Ok(()), |(operation, resource)| self.require(*operation, *resource))
@@ -74,7 +76,8 @@ impl Permissions {
         self.require(Operation::Write, Resource::topic(&query.into.topic))
     }
 
-    /// Requires what the schema registry would require for an operation on `subject`.
+    /// Checks that the user may perform `operation` on the schema subject `subject`, using the same ACL rules as the
+    /// schema registry.
     pub(crate) fn require_on_subject(&self, operation: Operation, subject: &str) -> Result<(), Error> {
         let state = self.schemas.state().map_err(|error| Error::Other(error.into()))?;
         RequiredPermission::on_subject(&state, operation, subject)
@@ -106,7 +109,8 @@ impl Permissions {
 /// A view of the schema registry, limited to the schemas that one user may read.
 struct UserSchemas {
     permissions: Permissions,
-    /// Whether the user may read a schema, by ID. A query looks up a schema for every record.
+    /// Cached result of the read permission check for each schema ID. The results are cached because a query looks up a
+    /// schema for every record.
     readable: Mutex<BTreeMap<i32, Result<(), FormatError>>>,
 }
 

@@ -15,7 +15,7 @@ use streams::{App, Handle, StreamsOptions};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Initial and maximum backoff before a failed query is restarted.
+/// Initial backoff before a failed query is restarted. The backoff grows up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
@@ -259,7 +259,8 @@ impl Queries {
         let retries = self.auto_restart;
         async move {
             for mut state in states {
-                // An error means that the query has stopped.
+                // `wait_for` fails when the state channel closes, which means that the query has stopped, so the error
+                // can be ignored.
                 let _ = state.wait_for(|state| !retries && matches!(state, State::Failed(_))).await;
             }
         }
@@ -350,7 +351,8 @@ impl PersistentQueryTask {
         self.author.as_ref().map_or(Ok(()), |author| author.require_to_run(&self.query))
     }
 
-    /// Waits until the author has lost a permission that the query needs.
+    /// Waits until the user who created the query loses a permission that the query needs, and returns the resulting
+    /// error.
     async fn revocation(&self) -> Error {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
@@ -360,7 +362,8 @@ impl PersistentQueryTask {
         }
     }
 
-    /// Forwards pause and resume requests to the application, and returns when it must stop.
+    /// Forwards pause and resume requests to the query's streams application. Returns when the query is asked to stop
+    /// or terminate.
     async fn control(&self, handle: Handle) {
         let mut desired = self.desired_state.clone();
         loop {
@@ -375,14 +378,15 @@ impl PersistentQueryTask {
                 }
                 DesiredQueryState::Stop | DesiredQueryState::Terminate => return,
             };
-            // A query that fails on every start must not be reported as running between attempts.
+            // Report the new state only after the application has started. Otherwise, a query that fails on every start
+            // would appear to be running between attempts.
             let report_state = async {
                 handle.wait_until_started().await;
                 self.state.send_replace(state);
                 std::future::pending::<Infallible>().await
             };
             tokio::select! {
-                // A dropped sender means that the query has no owner anymore.
+                // If the sender of the desired state was dropped, nothing controls the query anymore, so stop it.
                 wished = desired.changed() => if wished.is_err() { return },
                 never = report_state => match never {},
             }
@@ -392,7 +396,8 @@ impl PersistentQueryTask {
 
 /// Deletes the offsets, internal topics and local state of an application.
 async fn purge(client: Client, application: &str, options: &StreamsOptions) {
-    // Other processes may still be running the query; the last one to stop does the deletion.
+    // The reset can fail while other processes are still running the query. In that case, the last process to stop
+    // deletes the offsets and topics.
     if let Err(error) = Admin::new(client).reset_streams_application(application).await {
         tracing::debug!(%error, "the topics of {application} were not deleted yet");
     }

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 
 /// Time after which an unknown schema ID is looked up again.
 const UNKNOWN_ID_TTL: Duration = Duration::from_secs(1);
-/// Maximum number of unknown IDs looked up per interval. Bounds the cost of bytes that only look like schema IDs.
+/// Maximum number of unknown schema IDs that are looked up in the registry per `UNKNOWN_ID_TTL`. Limits the registry
+/// requests caused by records whose first bytes merely resemble a schema ID.
 const UNKNOWN_MAX: usize = 100;
 /// Capacity of the parsed schema cache. The cache is cleared when full.
 const MAX_PARSED_SCHEMAS: usize = 1000;
@@ -67,8 +68,8 @@ struct MissingSchemaIds {
 }
 
 impl MissingSchemaIds {
-    /// Returns whether to query the registry for `id`. Each ID is throttled separately; otherwise a record whose schema
-    /// was registered just after another would be skipped.
+    /// Returns whether to query the registry for the unknown schema `id`. Lookups are throttled per ID. With a shared
+    /// throttle, if two schemas were registered in quick succession, records that use the second one would be skipped.
     fn should_look_up(&mut self, id: i32, now: Instant) -> bool {
         if self.since.is_none_or(|since| now - since >= UNKNOWN_ID_TTL) {
             *self = MissingSchemaIds { ids: BTreeSet::new(), since: Some(now) };
@@ -112,7 +113,8 @@ impl Registrar<'_> {
         })
     }
 
-    /// Registers the schema unless the subject already has one, in which case that one is used for writing.
+    /// Registers the schema if its subject has none yet. If the subject already has a schema, records are written with
+    /// that existing schema.
     pub(crate) async fn register_if_absent(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let latest = match self {
             Registrar::Cluster(client) => {
@@ -164,7 +166,8 @@ impl Schemas for BuiltInRegistry {
 
     fn lookup_id(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError> {
         let state = self.state()?;
-        // If registering would fail or write a record, the schema is not registered yet.
+        // Plan the registration without applying it. The schema is already registered only if the plan succeeds and has
+        // no records to write.
         let known = state.plan_change(&registration(schema)).ok().filter(|decision| decision.records.is_empty());
         Ok(known.and_then(|decision| i32::try_from(decision.response.get("id")?.as_i64()?).ok()))
     }
@@ -174,8 +177,8 @@ impl Schemas for BuiltInRegistry {
 mod tests {
     use super::{Instant, MissingSchemaIds, UNKNOWN_ID_TTL, UNKNOWN_MAX};
 
-    /// Regression test: with one lookup per second shared by all IDs, records with the second of two new schemas were
-    /// lost.
+    /// Regression test: lookups used to be limited to one per second across all schema IDs. When two new schemas
+    /// appeared together, records that used the second schema were lost.
     #[test]
     fn each_new_schema_id_is_looked_up_immediately() {
         let (mut unknown, now) = (MissingSchemaIds::default(), Instant::now());

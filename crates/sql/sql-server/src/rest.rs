@@ -45,7 +45,7 @@ struct SqlRestServer {
     users: Users,
     client: Client,
     entry: Entry,
-    /// Push queries, by their user's principal and their ID. Each ends when its sender is dropped.
+    /// The running push queries, keyed by user principal and query ID. Dropping a query's sender terminates the query.
     push_queries: RefCell<BTreeMap<(String, String), oneshot::Sender<()>>>,
     /// Number of push queries started so far, used to assign IDs.
     queries: Cell<u64>,
@@ -237,7 +237,8 @@ impl SqlRestServer {
         }
     }
 
-    /// Streams rows until the query ends or the client disconnects. Returns the response as soon as it has started.
+    /// Starts a task that streams rows until the query ends or the client disconnects. Returns the HTTP response as
+    /// soon as streaming has started, without waiting for the query to finish.
     async fn stream_rows(
         self: Rc<Self>,
         (user, _): &RestCaller,
@@ -257,7 +258,7 @@ impl SqlRestServer {
         let (close, closed) = oneshot::channel::<()>();
         if let Some(id) = &id {
             self.push_queries.borrow_mut().insert((principal.clone(), id.clone()), close);
-            // The first row may take a long time, so send the header now.
+            // Send the result header immediately, because a push query may not produce its first row for a long time.
             rows.flush().await?;
         }
         tokio::task::spawn_local(async move {

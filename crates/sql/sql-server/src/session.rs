@@ -26,7 +26,7 @@ use tokio::time::Instant;
 /// Timeout for fetching the sample records from which a topic's columns are inferred.
 const INFERENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One user's declarations and settings. A session must stay on the runtime of its client.
+/// One user's declarations and settings. A session must be used on the async runtime that its Kafka `client` runs on.
 #[derive(Clone)]
 pub struct Session {
     /// The session's declarations and `SET` properties.
@@ -36,7 +36,8 @@ pub struct Session {
     /// Timeouts for transient queries.
     pub timeouts: QueryTimeouts,
     engine: Option<EngineLink>,
-    /// `None` if `client` alone limits what the user can do.
+    /// The user's permissions, which the session checks itself. `None` if the user is restricted only by what the
+    /// brokers allow `client` to do.
     permissions: Option<Permissions>,
     /// The remote schema registry, or `None` to use the cluster's built-in one.
     registry: Option<Arc<RemoteRegistry>>,
@@ -138,12 +139,12 @@ impl Session {
         self
     }
 
-    /// Requires READ on every topic of a query.
+    /// Checks that the user has the READ permission on every topic that the query reads.
     pub(crate) fn authorize(&self, query: &TransientQuery) -> Result<(), Error> {
         self.permissions.as_ref().map_or(Ok(()), |permissions| permissions.require_read(&query.topics()))
     }
 
-    /// Submits a statement that changes the cluster's SQL state to the engine.
+    /// Submits a statement to the engine for execution. Use this for statements that change the cluster's SQL state.
     ///
     /// # Errors
     ///
@@ -259,7 +260,8 @@ impl Session {
         Ok(())
     }
 
-    /// Creates or checks the topic of a stream or table whose statement has topic settings.
+    /// Creates the topic of a stream or table, or checks that the existing topic has the declared settings. Does
+    /// nothing if the statement specifies no topic settings.
     ///
     /// # Errors
     ///

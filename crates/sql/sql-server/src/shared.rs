@@ -41,7 +41,7 @@ pub(crate) struct EngineShared {
     pub(crate) materialized: MaterializedTables,
     pub(crate) registry: Arc<BuiltInRegistry>,
     pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
-    /// The replayed command topic. `None` until it has been loaded.
+    /// The SQL state built by replaying the command topic. `None` until the topic has been loaded.
     pub(crate) stored_state: watch::Sender<Option<Arc<StoredState>>>,
     pub(crate) states: Mutex<BTreeMap<String, watch::Receiver<State>>>,
 }
@@ -62,7 +62,7 @@ impl EngineShared {
         self.stored_state.send_replace(Some(Arc::new(stored.clone())));
     }
 
-    /// Returns the replayed command topic, waiting until it has been loaded.
+    /// Returns the SQL state built from the command topic, waiting until the topic has been loaded.
     pub(crate) async fn stored_state(&self) -> Arc<StoredState> {
         let mut stored = self.stored_state.subscribe();
         let read = stored.wait_for(Option::is_some).await.map(|stored| stored.clone());

@@ -62,7 +62,8 @@ impl CommandTopic {
         })
     }
 
-    /// Returns a receiver for the read position, which changes whenever the state does.
+    /// Returns a receiver that watches this engine's read position in the command topic. The position changes whenever
+    /// the SQL state changes.
     pub(crate) fn watch_position(&self) -> watch::Receiver<i64> {
         self.log.watch_position()
     }
@@ -96,8 +97,8 @@ impl CommandTopic {
         }
     }
 
-    /// Makes one attempt to apply a statement. `unsure` holds the offset and response of an earlier write whose commit
-    /// was not acknowledged.
+    /// Makes one attempt to apply a statement. If an earlier attempt wrote records but got no acknowledgement of the
+    /// commit, `unsure` holds that write's offset and response, so that the statement is not applied twice.
     async fn try_apply(
         &self,
         request: &EngineRequest,

@@ -73,7 +73,8 @@ impl StoredQuery {
         let sources = query.sources();
         let mut declarations = catalog.referenced_types(statement);
         declarations.extend(sources.iter().map(|source| source.declaration()));
-        // The target of `INSERT INTO` must exist when the statement is planned again.
+        // Also store the declaration of the `INSERT INTO` target, because the target must exist when the stored
+        // statement is planned again.
         if query.kind == "INSERTQUERY" && !sources.iter().any(|source| source.name == query.into.name) {
             declarations.push(query.into.declaration());
         }
@@ -167,7 +168,7 @@ impl StoredState {
         }
     }
 
-    /// Returns the principal that created what is stored under the record `key`.
+    /// Returns the principal that created the source, type or query with the command topic key `key`.
     pub(crate) fn owner(&self, key: &str) -> Option<&str> {
         match key.strip_prefix("query/") {
             Some(id) => Some(&self.queries.get(id)?.author.as_ref()?.principal),
@@ -180,10 +181,11 @@ impl StoredState {
         self.record_sizes.iter().filter(|(key, _)| self.owner(key) == Some(principal)).map(|(_, bytes)| bytes).sum()
     }
 
-    /// Returns the state after `records`.
+    /// Returns a copy of this state with `records` applied.
     ///
     /// # Errors
-    /// Returns an error if a record is too large to be stored, or could not be loaded again.
+    ///
+    /// Returns an error if a record is too large to store, or could not be loaded after being stored.
     pub(crate) fn with_records(&self, records: &[Record]) -> Result<StoredState, Error> {
         let mut next = self.clone();
         for (key, value) in records {
@@ -274,9 +276,11 @@ mod tests {
 
     const RIDES: &str = "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
 
-    /// Compaction keeps the last record of each key, so records of different keys can be replayed in any order.
+    /// A stored query must rebuild the same plan after its source is altered and a type it uses is dropped. The test
+    /// also replays the records in reverse, because compaction means that no order between different keys can be
+    /// assumed.
     #[test]
-    fn query_keeps_its_plan_after_later_declarations() {
+    fn stored_query_keeps_its_plan_after_source_is_altered_and_type_is_dropped() {
         let schemas: Arc<dyn Schemas> = Arc::new(TestRegistry::default());
         let (mut catalog, mut records) = (Catalog::new(now_millis), Vec::new());
         let run = |catalog: &mut Catalog, statement: &str| {

@@ -33,7 +33,7 @@ impl Spawner {
     /// Runs a future on the least loaded thread, passing it that thread's client.
     pub(crate) async fn spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
         let (jobs, job) = self.queue(job);
-        // New jobs are dropped during shutdown.
+        // Sending fails only during shutdown, when it is fine to drop the job.
         let _ = jobs.send(job).await;
     }
 

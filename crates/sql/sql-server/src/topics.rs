@@ -11,7 +11,8 @@ use sql_planner::{PersistentQuery, Source, TopicSettings};
 pub(crate) struct Topics<'a> {
     pub(crate) client: &'a Client,
     pub(crate) registrar: Registrar<'a>,
-    /// The user to authorize, if `client` does not belong to the user.
+    /// The permissions to check before each topic operation. Set when `client` is not authenticated as the user, so the
+    /// brokers cannot enforce the user's ACLs.
     pub(crate) permissions: Option<&'a Permissions>,
 }
 
@@ -31,7 +32,8 @@ impl Topics<'_> {
             self.authorize_schemas(source)?;
         }
         self.ensure_topic(&metadata, source, TopicSettings::default()).await?;
-        // A statement without PARTITIONS only describes what other applications write.
+        // Register schemas only if the statement specifies `PARTITIONS`. Without that option, the statement only
+        // describes a topic that other applications write to.
         for schema in source.writer_schemas().filter(|_| is_owned) {
             self.registrar.register_if_absent(schema).await?;
         }

@@ -1,9 +1,10 @@
 //! Cold reads: dedicated threads load a file range into the page cache before a connection sends it, so that no event
 //! loop blocks on the disk (KAFKA-7504).
 //!
-//! Prefetched ranges are evicted from the page cache again, oldest first, so that a consumer of old data never evicts
-//! the log tail that other consumers read. A range that has not been sent yet is never evicted. Each connection has at
-//! most one range in flight, so the queue is bounded by the number of connections.
+//! Prefetched ranges are later evicted from the page cache, oldest first. This keeps a consumer of old data from
+//! pushing out the recent records that other consumers read. A range is never evicted before it has been sent.
+//!
+//! Each connection has at most one range in flight, so the queue is bounded by the number of connections.
 
 use network::{PrefetchFuture, SendFile};
 use parking_lot::{Condvar, Mutex};
@@ -14,8 +15,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
 
-/// Maximum bytes of prefetched data kept in the page cache per node. Allows for several readers, so that one that
-/// closely follows another finds the data cached.
+/// Maximum bytes of prefetched data that a node keeps in the page cache. The limit leaves room for several consumers,
+/// so that a consumer slightly behind another still finds the data cached.
 const MAX_PREFETCHED_BYTES: usize = 64 << 20;
 /// Maximum number of prefetched ranges tracked, regardless of their size, because each keeps its file open.
 const MAX_PREFETCHED_RANGES: usize = 256;
@@ -24,7 +25,8 @@ struct PrefetchRange {
     file: Arc<dyn SendFile>,
     position: u64,
     len: usize,
-    /// Signals that the read is complete. The waiting connection holds a reference until the range is sent.
+    /// Signals that the range has been read from disk. The waiting connection holds a reference to this `Notify` until
+    /// it has sent the range, which prevents the range from being evicted.
     done: Arc<Notify>,
 }
 
@@ -49,7 +51,8 @@ pub struct ColdReads {
     prefetched: Mutex<PrefetchedRanges>,
 }
 
-/// Future that completes when its range has been read. The range is not evicted while this exists.
+/// A future that completes when a file range has been read into the page cache. The range is not evicted until the
+/// future is dropped.
 struct RangeReadFuture {
     notified: Pin<Box<dyn Future<Output = ()>>>,
     _pin_guard: Arc<Notify>,
@@ -205,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn range_is_read_before_wait_completes() {
+    fn prefetch_completes_only_after_range_is_in_page_cache() {
         let (reads, file) = (ColdReads::default(), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let mut waits: Vec<_> = (0..3).map(|at| reads.prefetch(&sent, at * 100, 100).unwrap()).collect();

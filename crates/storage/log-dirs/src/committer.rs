@@ -1,12 +1,14 @@
-//! Group commit: one committer per log directory syncs everything written so far in one round, then completes the
-//! requests that wait for it.
+//! Group commit: each log directory has one committer, which works in rounds. A round syncs everything written so far
+//! and then completes the requests that were waiting for that data.
 //!
-//! A partition with a waiting request is committed immediately. The next round accumulates while the current one syncs,
-//! so the batch size adapts to the disk. Data that no request waits for is committed within [`LAG_MS_MAX`], so that
-//! `acks=1` traffic costs only an occasional sync and does not enlarge the rounds that requests wait for.
+//! A partition is committed immediately if a request is waiting for it. Work for the next round accumulates while the
+//! current round syncs, so the batch size adapts to the speed of the disk.
+//!
+//! Data that no request is waiting for is committed within [`LAG_MS_MAX`]. As a result, `acks=1` traffic costs only an
+//! occasional sync and does not enlarge the rounds that other requests wait for.
 //!
 //! A partition is queued at most twice, so the queue is bounded by the number of partitions. The committer knows
-//! nothing about logs; it works through the [`Commit`] trait.
+//! nothing about logs; it works through the [`Commit`] trait, whose implementors are called members.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use partition_log::{DiskError, PendingLogSync};
@@ -18,8 +20,8 @@ use types::{Clock, Monotonic};
 /// delay, an `acks=all` commit could have to wait for tens of megabytes of `acks=1` data to be synced.
 pub const LAG_MS_MAX: i64 = 10;
 
-/// [`Committer::commit_inline`] commits on the calling thread only while rounds take at most this long. With slower
-/// syncs, the two context switches that it saves are negligible.
+/// [`Committer::commit_inline`] commits on the calling thread only if the previous commit round took at most this long.
+/// Committing inline saves two context switches, which is negligible when syncs are slower than this.
 const MAX_INLINE_COMMIT_TIME: Duration = Duration::from_millis(2);
 
 /// A participant in group commit, such as a partition with unsynced data in this log directory.
@@ -27,7 +29,8 @@ const MAX_INLINE_COMMIT_TIME: Duration = Duration::from_millis(2);
 /// A partition may move to another log directory while it is queued. Methods therefore receive the calling committer,
 /// so that the partition can ignore the committer of its previous directory.
 pub trait Commit: Send + Sync {
-    /// Clears the "queued" flag and returns what must be synced, or `None` if there is nothing.
+    /// Returns the data that this partition needs synced, or `None` if there is none. Also clears the flag that marks
+    /// the partition as queued, so that it can be queued again.
     fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError>;
     /// Called when everything up to the end of `ticket` is durable.
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync);
@@ -43,12 +46,13 @@ pub trait Commit: Send + Sync {
 #[derive(Default)]
 struct Queue {
     dirty_members: Vec<Arc<dyn Commit>>,
-    /// See [`Committer::has_waiters`].
+    /// Whether a request is waiting for the next commit round. See [`Committer::has_waiters`].
     has_waiters: bool,
-    /// Members that no request waits for. They are committed at `deferred_deadline`.
+    /// Queued partitions with unsynced data that no request is waiting for. They are committed at `deferred_deadline`.
     deferred: Vec<Arc<dyn Commit>>,
     deferred_deadline: Option<Monotonic>,
-    /// Pending timers, each a few milliseconds long. See [`Committer::set_timer`].
+    /// Pending timers, each with its deadline and the partition to notify. Deadlines are only a few milliseconds away.
+    /// See [`Committer::set_timer`].
     timers: Vec<(Monotonic, Arc<dyn Commit>)>,
     /// Whether a round is in progress. `is_thread_waiting` is set while the committer thread waits for it to end.
     is_committing: bool,
@@ -64,7 +68,7 @@ struct Queue {
 /// One group commit. Its steps are separate so that the simulator can interleave other events.
 pub struct GroupCommit {
     members: Vec<Arc<dyn Commit>>,
-    /// Indexes of the members that have data to sync, parallel to `pending_syncs`.
+    /// For each entry of `pending_syncs`, the index in `members` of the partition that the entry belongs to.
     dirty_indexes: Vec<usize>,
     pending_syncs: Vec<PendingLogSync>,
     /// The disk error that prevents any further sync.
@@ -107,14 +111,14 @@ impl GroupCommit {
 }
 
 impl Queue {
-    /// Returns whether there are members to commit or a failure to report.
+    /// Returns whether there are queued partitions to commit or a disk failure to report.
     fn has_work(&self, now: Monotonic) -> bool {
         !self.dirty_members.is_empty()
             || (self.failure.is_some() && !self.is_failure_reported)
             || self.is_deferred_due(now)
     }
 
-    /// Returns whether the deferred members are due.
+    /// Returns whether the deadline for committing the partitions in `deferred` has been reached.
     fn is_deferred_due(&self, now: Monotonic) -> bool {
         self.deferred_deadline.is_some_and(|due| due <= now || self.is_closing || self.failure.is_some())
     }
@@ -148,8 +152,8 @@ impl Committer {
         Self { queue: Mutex::default(), wakeup: Condvar::new(), clock }
     }
 
-    /// Queues `member` to be synced within [`LAG_MS_MAX`], for data that no request waits for. The caller tracks a
-    /// "queued" flag as for [`Committer::enqueue`].
+    /// Queues `member` to be synced within [`LAG_MS_MAX`]. Use this for data that no request is waiting for. As with
+    /// [`Committer::enqueue`], the caller must track whether the member is already queued.
     pub fn enqueue_deferred(&self, member: Arc<dyn Commit>) {
         let mut queue = self.queue.lock();
         queue.deferred.push(member);
@@ -163,7 +167,8 @@ impl Committer {
         }
     }
 
-    /// Queues `member` for the next round. The caller tracks a "queued" flag so that a member is queued only once.
+    /// Queues `member` for the next commit round. The caller must track whether the member is already queued, so that
+    /// it is not queued twice.
     pub fn enqueue(&self, member: Arc<dyn Commit>) {
         self.enqueue_all(vec![member]);
     }
@@ -200,8 +205,9 @@ impl Committer {
         }
     }
 
-    /// Commits `members` on the calling thread if no round is in progress and the last round was fast. Otherwise
-    /// behaves like [`Committer::enqueue_all`]. `sync` and `lost` are as for [`Committer::run`].
+    /// Commits `members` on the calling thread if no commit round is in progress and the previous round was fast.
+    /// Otherwise queues them like [`Committer::enqueue_all`]. As in [`Committer::run`], `sync` performs the sync and
+    /// `lost` receives the first disk error.
     pub fn commit_inline(
         &self,
         members: Vec<Arc<dyn Commit>>,
@@ -218,8 +224,9 @@ impl Committer {
         self.commit(sync, lost);
     }
 
-    /// Schedules a call to [`Commit::on_timer`] at `at`, or after the round that is in progress at that time. Replaces
-    /// the member's previous timer, which would wake the committer needlessly.
+    /// Schedules a call to [`Commit::on_timer`] at time `at`. If a commit round is running at that time, the call is
+    /// made after the round. Any previous timer of `member` is canceled, so that it does not wake the committer
+    /// needlessly.
     pub fn set_timer(&self, at: Monotonic, member: Arc<dyn Commit>) {
         let mut queue = self.queue.lock();
         let is_first = queue.next_deadline().is_none_or(|due| at < due);
@@ -236,8 +243,8 @@ impl Committer {
         self.clock.monotonic()
     }
 
-    /// Reports a log directory failure that occurred elsewhere, such as in a write. Nothing in the directory is
-    /// committed afterward.
+    /// Reports a log directory failure that was detected outside the committer, such as a failed write. Nothing in the
+    /// directory is committed afterward.
     pub fn report_failure(&self, error: &DiskError) {
         self.queue.lock().failure.get_or_insert_with(|| error.clone());
         self.wakeup.notify_one();
@@ -259,10 +266,10 @@ impl Committer {
         drop((waiting, reminders));
     }
 
-    /// Runs rounds until [`Committer::close`] is called. This is the main loop of the committer thread.
+    /// Runs commit rounds until [`Committer::close`] is called. This is the main loop of the committer thread.
     ///
-    /// The first disk error is reported to `lost`, and every member fails from then on. A failed sync is never retried,
-    /// because the retry would succeed even though the data is lost.
+    /// The first disk error is reported to `lost`, and all later commits fail. A failed sync is never retried, because
+    /// the kernel would report success for the retry even though the data is lost.
     pub fn run(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
         while self.wait() {
             self.commit(sync, lost);
@@ -327,7 +334,8 @@ impl Committer {
             let is_broken = queue.failure.is_some();
             (queue.failure.clone(), std::mem::replace(&mut queue.is_failure_reported, is_broken))
         };
-        // An error from elsewhere also fails the round, because syncs that succeed after an error cannot be trusted.
+        // The round succeeds only if the log directory has had no disk error, even one outside this round. After any
+        // error, a successful sync no longer proves that the data is durable.
         let Some(error) = broken else {
             let synced = round.dirty_indexes.iter().zip(&round.pending_syncs);
             synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).on_sync_complete(ticket));

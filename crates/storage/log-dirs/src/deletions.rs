@@ -32,17 +32,20 @@ impl PendingDeletions {
         self.pending.lock().is_empty()
     }
 
-    /// Removes the due deletions from `dir`.
+    /// Removes the files in `dir` whose deletion delay has expired.
     ///
-    /// While the disk is full, also removes everything that no consumer is reading, because producers are rejected
-    /// until space is freed and are told to delete data. Does not block [`PendingDeletions::add`]. If `should_continue` returns
-    /// false, the remaining deletions are left for the next start.
+    /// If the disk is full (`has_space` is false), also removes files whose delay has not expired, unless a consumer is
+    /// reading them. Producers are rejected until space is freed and the error tells the user to delete data, so
+    /// deleting must free space promptly.
+    ///
+    /// Does not block [`PendingDeletions::add`]. If `should_continue` returns false, the remaining deletions are left
+    /// for the next startup.
     pub fn remove_due(&self, dir: &LogDir, has_space: bool, should_continue: &dyn Fn() -> bool) {
         let now = self.clock.monotonic();
         let is_due = |(due, deletion): &mut (Monotonic, Deletion)| *due <= now || (!has_space && !deletion.is_read());
         let due: Vec<_> = self.pending.lock().extract_if(.., is_due).collect();
-        // No sync between removals: the next commit of a partition persists those done by then, and the next start
-        // repeats any that are lost in a crash.
+        // The removals are not synced here. The next commit of a partition makes the completed removals durable, and
+        // the next startup repeats any that a crash undoes.
         for (_, deletion) in due {
             if !should_continue() {
                 return;

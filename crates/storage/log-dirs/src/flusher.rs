@@ -13,7 +13,7 @@ pub struct FlushTasks {
     pub reclaim_wal: bool,
     /// Advance and checkpoint the recovery points.
     pub checkpoint: bool,
-    /// Checkpoint the log start offsets, for requests that are waiting for it.
+    /// Write the log start offset checkpoint, which DeleteRecords requests are waiting for.
     pub checkpoint_log_starts: bool,
     /// Flush the logs whose closed segments must be on disk before they can be compacted or uploaded.
     pub flush_closed_segments: bool,
@@ -48,8 +48,9 @@ impl Flusher {
         self.wakeup.notify_one();
     }
 
-    /// Requests a log start offset checkpoint. The receiver reports whether it was written, because DeleteRecords must
-    /// move the log start offset durably or not at all.
+    /// Requests a write of the log start offset checkpoint. The returned receiver reports whether the write succeeded.
+    /// DeleteRecords waits for this result, because it must not report success unless the new log start offset is
+    /// durable.
     pub fn request_log_start_checkpoint(&self) -> oneshot::Receiver<bool> {
         let (sender, receiver) = oneshot::channel();
         self.waiters.lock().push(sender);
@@ -89,7 +90,8 @@ impl Flusher {
     }
 
     fn run_tasks(&self, tasks: FlushTasks, carry_out: &impl Fn(FlushTasks) -> bool) {
-        // Take the waiters before the log start offsets are read; later ones are answered by the next iteration.
+        // Take the waiters before `carry_out` reads the log start offsets, so that the checkpoint includes each
+        // waiter's change. Waiters that arrive later are notified by the next iteration.
         let waiting = std::mem::take(&mut *self.waiters.lock());
         let done = carry_out(tasks);
         for waiter in waiting {

@@ -30,14 +30,15 @@ pub struct LogDirHandle {
     offline: AtomicBool,
     /// Called when the directory goes offline. Set once the directory has partitions.
     on_offline: OnceLock<OnOffline>,
-    /// For each checkpoint file, the removed partitions that it may still list. This lock is held while a checkpoint is
-    /// built and written.
+    /// For each checkpoint file, the partitions that have been removed from this directory but may still have an entry
+    /// in that file. The mutex is also held while a checkpoint is built and written.
     removed_partitions: Mutex<BTreeMap<&'static str, BTreeSet<TopicPartition>>>,
     /// Partitions that are, or were, in the cleaner's checkpoint.
     compacted_partitions: Mutex<BTreeSet<TopicPartition>>,
 }
 
-/// Checkpoint files whose entries the next start applies to any partition with a matching name.
+/// The checkpoint files that identify partitions only by topic name and partition number. At startup, a stale entry in
+/// one of them would be applied to a new partition with the same name.
 const NAME_KEYED_CHECKPOINTS: [&str; 4] = [
     checkpoint_name::RECOVERY_POINT,
     checkpoint_name::HIGH_WATERMARK,
@@ -63,9 +64,11 @@ impl LogDirHandle {
         }
     }
 
-    /// Releases the directory to the next node, leaving it as it would be after a crash. Call this once no thread reads
-    /// or writes it anymore. Dropping is not enough, because an in-flight request to another node may still hold this
-    /// handle.
+    /// Drops queued commits and releases the directory lock, so that another node can open the directory and find it as
+    /// it would after a crash.
+    ///
+    /// Call this once no thread reads or writes the directory anymore. Dropping the handle is not enough, because an
+    /// in-flight request to another node may still hold a reference to it.
     pub fn abandon(&self) {
         self.committer.abandon();
         self.dir.release_lock();
@@ -87,15 +90,18 @@ impl LogDirHandle {
         self.compacted_partitions.lock().extend(all.cloned());
     }
 
-    /// Purges all removed partitions from the checkpoint files before partition `tp` is recreated.
+    /// Deletes the entries of all removed partitions from the checkpoint files before partition `tp` is recreated.
     ///
-    /// Otherwise the new log would inherit the old one's recovery point, which makes a torn tail look like corruption;
-    /// its log start offset, which hides records; and its high watermark, which exposes uncommitted records.
+    /// Otherwise, the new log would inherit three stale offsets from the old log:
+    ///
+    /// - The recovery point, which would make a partially written last batch look like corruption.
+    /// - The log start offset, which would hide records.
+    /// - The high watermark, which would expose uncommitted records.
     pub fn purge_removed(&self, tp: &TopicPartition) -> Result<(), LogError> {
         let mut all_removed = self.removed_partitions.lock();
         for name in NAME_KEYED_CHECKPOINTS {
-            // Purge all at once, or recreating a topic with ten thousand partitions would rewrite the file that many
-            // times.
+            // Purge every removed partition, not just `tp`. Otherwise, recreating a topic with 10,000 partitions would
+            // rewrite the file 10,000 times.
             let Some(removed) = all_removed.get(name).filter(|removed| removed.contains(tp)) else { continue };
             let mut checkpoint = OffsetCheckpoint::load(self.dir.disk().as_ref(), &self.dir.path().join(name))?;
             let len_before = checkpoint.0.len();
@@ -156,8 +162,8 @@ impl LogDirHandle {
         self.committer.report_failure(error);
     }
 
-    /// Passes through the result of an operation on the directory's contents. A disk error takes the whole log
-    /// directory offline.
+    /// Returns the result `done` of an operation on this log directory. If the result is a disk error, also takes the
+    /// whole directory offline.
     pub fn fail_on_disk_error<T>(&self, done: Result<T, impl Into<LogError>>) -> Result<T, LogError> {
         done.map_err(Into::into).inspect_err(|error| {
             if let LogError::Disk(error) = error {

@@ -84,7 +84,8 @@ impl RecoveryProgress {
 
     fn log_if_due(&self) {
         let now = self.clock.monotonic();
-        // If another thread holds the lock, that thread logs the message.
+        // Skip logging if another thread holds the lock, because that thread will log the progress message if one is
+        // due.
         let Some(mut next) = self.next_log_at.try_lock() else { return };
         if now < *next {
             return;
@@ -119,7 +120,7 @@ mod tests {
     use test_util::ManualClock;
 
     #[test]
-    fn remaining_logs_and_segments_are_counted_down() {
+    fn remaining_log_and_segment_metrics_decrease_as_recovery_progresses() {
         let progress = RecoveryProgress::new(Arc::new(ManualClock::default()), Arc::default());
         assert_eq!(progress.status_line(), "starting");
         progress.add_logs(3);

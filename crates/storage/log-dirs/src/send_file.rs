@@ -10,7 +10,8 @@ use std::os::fd::BorrowedFd;
 pub struct SegmentFile {
     /// The reader, which keeps the file open but does not prevent its removal.
     pub file: SegmentReader,
-    /// Position from which the data was written recently and is assumed to be in the page cache.
+    /// The file position at which recently written data starts. Data from this position onward is assumed to be in the
+    /// page cache.
     pub cached_from_position: u64,
 }
 
@@ -20,12 +21,12 @@ impl SendFile for SegmentFile {
     }
 
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
-        // Do not wait for a removed file: sending it fails immediately.
+        // Report a removed file as being in memory. There is nothing to prefetch, and the send will fail immediately.
         position >= self.cached_from_position || self.file.get().is_none_or(|file| file.is_in_memory(position, len))
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
-        // On error, the connection reads the range itself and reports the error if it recurs.
+        // Ignore prefetch errors. The connection then reads the range itself and reports the error if it happens again.
         let _ignored = self.file.get().map(|file| file.read_ahead(position, len));
     }
 

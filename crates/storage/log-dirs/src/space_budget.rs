@@ -1,14 +1,16 @@
-//! Free space tracking for a log directory: rejects producers before the disk is full, so that the writes needed to
-//! free space can still succeed.
+//! Free space tracking for a log directory: rejects produce requests before the disk is full, so that the writes needed
+//! to free space can still succeed.
 //!
-//! A write to a full disk takes the log directory offline, which also stops the deletions, commits and snapshots that
-//! need a few bytes themselves. A reserve is therefore withheld from producers. Housekeeping measures the free space
-//! periodically, and appends count it down in between. Internal topics and the metadata log are exempt.
+//! A write to a full disk takes the log directory offline. Deletions, commits and snapshots also need to write a few
+//! bytes, so they would stop too. To prevent this, some disk space is reserved and cannot be used by producers.
+//!
+//! A background task measures the free space periodically. Between measurements, each append is subtracted from the
+//! last result. Internal topics and the metadata log may use the reserve.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use types::{ApiError, ErrorCode};
 
-/// Counts the bytes that producers may still write to a log dir before its reserve is touched.
+/// Tracks how many bytes producers may still write to a log directory before only the reserved disk space is left.
 #[derive(Debug)]
 pub struct DiskSpaceBudget {
     /// Bytes withheld from producers. 0 disables the reserve.
@@ -16,7 +18,8 @@ pub struct DiskSpaceBudget {
     /// Bytes that producers may still write, counted down from the last measurement. If negative, all batches are
     /// rejected.
     remaining_bytes: AtomicI64,
-    /// Whether a batch was rejected since the last measurement. Smaller batches sent after it must not overtake it.
+    /// Whether a batch has been rejected since free space was last measured. If so, later batches are rejected too,
+    /// even if they fit, so that a producer's batches are not appended out of order.
     has_rejected: AtomicBool,
 }
 
@@ -26,8 +29,8 @@ impl DiskSpaceBudget {
         Self { reserve_bytes, remaining_bytes: AtomicI64::new(i64::MAX), has_rejected: AtomicBool::new(false) }
     }
 
-    /// Updates the free space from a disk measurement. Returns true if a shortage starts or ends, so that the caller
-    /// can log it.
+    /// Updates the budget from a new measurement of free disk space. Returns true if the disk has just become full or
+    /// has just stopped being full, so that the caller can log the change.
     pub fn update(&self, usable_bytes: u64) -> bool {
         if self.reserve_bytes == 0 {
             return false;
@@ -71,7 +74,7 @@ mod tests {
     use types::ErrorCode;
 
     #[test]
-    fn reserve_is_enforced_until_space_is_freed() {
+    fn batches_that_would_use_reserved_space_are_rejected_until_space_is_freed() {
         let budget = DiskSpaceBudget::new(1_000);
         assert!(budget.claim(1 << 40).is_ok(), "claims should succeed before the first measurement");
         assert!(!budget.update(1_500));
@@ -88,7 +91,7 @@ mod tests {
     /// If a new producer's second batch were accepted after its first was rejected, the first would be permanently out
     /// of sequence.
     #[test]
-    fn later_batch_does_not_overtake_rejected_batch() {
+    fn batch_that_fits_is_rejected_after_earlier_batch_was_rejected() {
         let budget = DiskSpaceBudget::new(1_000);
         budget.update(1_500);
         assert!(budget.claim(501).is_err());
@@ -98,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_rejected_without_reserve() {
+    fn no_batch_is_rejected_when_disk_reserve_is_zero() {
         let budget = DiskSpaceBudget::new(0);
         assert!(!budget.update(0));
         assert!(budget.claim(1 << 30).is_ok());

@@ -23,8 +23,8 @@ pub(crate) struct ScanBuffer {
 }
 
 impl ScanBuffer {
-    /// Returns at least `len` bytes from `position`, or fewer if the file ends earlier. `left` is the expected number
-    /// of bytes remaining in the file.
+    /// Returns at least `len` bytes starting at `position`, or fewer if the file ends first. `left` is the number of
+    /// bytes that the caller expects between `position` and the end of the file.
     fn read_at(&mut self, file: &dyn DiskFile, position: u64, len: usize, left: usize) -> std::io::Result<&[u8]> {
         let inside = |window: &Self| {
             let skipped = usize::try_from(position.checked_sub(window.start)?).ok()?;

@@ -14,7 +14,7 @@ pub mod checkpoint_name {
     pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
     /// Each log's high watermark.
     pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
-    /// Log start offsets that cannot be derived from a segment's name.
+    /// Each log's start offset, if it cannot be derived from the base offset in a segment's file name.
     pub const LOG_START: &str = "log-start-offset-checkpoint";
     /// The offset up to which each log is compacted.
     pub const CLEANER: &str = "cleaner-offset-checkpoint";
@@ -81,8 +81,8 @@ impl CheckpointBuilder {
 
 /// Reads a version 0 checkpoint file and returns the fields of each line.
 ///
-/// A missing or empty file has no lines. Kafka creates the file empty and later replaces it whole, so an empty file is
-/// never the result of a torn write.
+/// A missing or empty file yields no lines. An empty file is valid because Kafka creates checkpoint files empty. Kafka
+/// later replaces them atomically, so an interrupted write cannot leave one empty.
 pub(crate) fn read<const WORDS: usize>(disk: &dyn Disk, path: &Path) -> Result<Vec<[String; WORDS]>, LogError> {
     let Some(bytes) = disk.read(path).map_err(DiskError::context("read", path))? else { return Ok(Vec::new()) };
     let malformed = |reason: &str| LogError::Malformed { path: path.to_owned(), reason: reason.to_owned() };
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn torn_or_malformed_file_is_an_error() {
+    fn loading_truncated_or_malformed_checkpoint_file_fails() {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/c");
         for text in ["\n", "1\n0\n", "0\n", "0\n2\na 0 0\n", "0\n1\na 0\n", "0\n1\na x 0\n", "\u{1}\u{2}"] {

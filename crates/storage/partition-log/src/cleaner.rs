@@ -46,7 +46,8 @@ pub struct KeyMapConfig {
 
 /// Throttles compaction so that it shares disk and CPU with producers.
 pub trait CompactionThrottle {
-    /// Called before a disk operation, during which producers may block on the file system.
+    /// Called before each disk operation of the cleaner, because producers may be blocked on the file system while that
+    /// operation runs.
     fn before_disk_io(&self);
     /// Called after `bytes` were read or written. May block to throttle the cleaner.
     fn maybe_throttle(&self, bytes: u64);
@@ -59,7 +60,7 @@ pub(crate) struct SourceSegment {
     /// Base offset of the next segment.
     pub(crate) end: Offset,
     pub(crate) bytes: u64,
-    /// Size in bytes of the segment's larger index.
+    /// Size in bytes of the segment's offset index or time index, whichever is larger.
     pub(crate) index_bytes: u64,
 }
 
@@ -81,7 +82,8 @@ pub struct CleaningPlan {
     pub(crate) first_dirty_offset: Offset,
     pub(crate) producers: BTreeMap<ProducerId, LastProducerWrite>,
     pub(crate) aborted: Vec<TxnEntry>,
-    /// The log's truncation count at planning time.
+    /// The number of times that the log had been truncated when this plan was made. Used to detect a truncation during
+    /// compaction.
     pub(crate) truncation_count: u64,
 }
 
@@ -125,9 +127,10 @@ pub struct CompactionRun<'a> {
     throttle: &'a dyn CompactionThrottle,
     plan: CleaningPlan,
     keys: KeyMap,
-    /// Bitmap of the latest offsets in the dirty range, if it fits in the memory limit.
+    /// Bitmap that marks which offsets in the dirty range hold the latest record of their key. `None` if the bitmap
+    /// does not fit in the memory limit.
     latest_offsets: Option<LatestOffsetBitmap>,
-    /// Exclusive offset up to which the key map is complete.
+    /// The key map contains the keys of all dirty records below this offset.
     key_map_end: Offset,
     transactions: CleanerTxnState,
     /// Indexes of the input segments that remain to be rewritten.
@@ -163,7 +166,8 @@ impl<'a> CompactionRun<'a> {
         };
         cleaning.build_key_map()?;
         cleaning.latest_offsets = cleaning.keys.latest_offsets_before(cleaning.key_map_end);
-        // Segments are rewritten whole, including the one in which the map filled up.
+        // Rewrite every segment that starts before `key_map_end`. If the key map filled up partway through a segment,
+        // that whole segment is still rewritten.
         let known = cleaning.plan.sources.partition_point(|source| source.base < cleaning.key_map_end);
         cleaning.remaining_segments = 0..known;
         cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
@@ -257,7 +261,8 @@ impl<'a> CompactionRun<'a> {
         self.stats
     }
 
-    /// Takes the next run of adjacent segments whose sizes before compaction fit in one segment.
+    /// Removes and returns the next group of adjacent input segments to merge into one output segment. Their combined
+    /// size before compaction must fit in one segment.
     fn next_group(&mut self) -> Vec<SourceSegment> {
         let sources = &self.plan.sources[self.remaining_segments.clone()];
         let Some(first) = sources.first() else { return Vec::new() };
@@ -321,7 +326,8 @@ struct LatestRecordFilter<'a> {
     key_map_end: Offset,
     now: Timestamp,
     header: &'a BatchHeader,
-    /// Whether the whole batch is discarded: it is aborted, or is a marker that is no longer needed.
+    /// Whether all records of the batch are discarded, either because its transaction was aborted or because it is a
+    /// transaction marker that is no longer needed.
     discards_batch: bool,
     retained: Vec<bool>,
     /// Records that need a key map lookup, each with its index in `retained`.
@@ -334,7 +340,8 @@ impl RecordFilter for LatestRecordFilter<'_> {
             !self.discards_batch && (self.header.is_control() || !is_expired_tombstone(self.header, record, self.now));
         let is_known = should_retain && !self.header.is_control() && record.offset < self.key_map_end;
         let Some(key) = record.key.filter(|_| is_known) else {
-            // A record without a key was written before compaction was enabled for the topic.
+            // This record needs no key lookup. If it is in the range covered by the key map but has no key, discard it;
+            // such records were written before compaction was enabled for the topic.
             return self.retained.push(should_retain && !is_known);
         };
         let is_newest = self.latest_offsets.and_then(|newest| newest.has(record.offset));
@@ -358,8 +365,8 @@ fn is_expired_tombstone(header: &BatchHeader, record: &RecordView<'_>, now: Time
     record.value.is_none() && header.has_delete_horizon() && header.base_timestamp <= now
 }
 
-/// Returns whether the batch is its producer's last, which carries the sequence number or epoch that the next batch is
-/// validated against.
+/// Returns whether this is the last batch that its producer wrote. That batch must be retained, because the producer's
+/// next batch is validated against its sequence number or epoch.
 fn is_producers_last_batch(producers: &BTreeMap<ProducerId, LastProducerWrite>, header: &BatchHeader) -> bool {
     let last = producers.get(&header.producer_id).filter(|_| header.has_producer_id());
     last.is_some_and(|last| match last.records_end {
@@ -368,7 +375,8 @@ fn is_producers_last_batch(producers: &BTreeMap<ProducerId, LastProducerWrite>, 
     })
 }
 
-/// Returns whether a marker is a commit. Returns `None` for other control batches and for a marker without its record.
+/// Returns `Some(true)` for a commit marker and `Some(false)` for an abort marker. Returns `None` for other control
+/// batches, and for a marker batch that no longer contains its control record.
 fn is_commit_marker(batch: &BatchView<'_>) -> Option<bool> {
     let mut scratch = Vec::new();
     let record = batch.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
@@ -440,8 +448,9 @@ impl SourceBatches<'_> {
         let left = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX);
         let read_len = READ.max(len - buffered_len).min(left);
         self.buffer.resize(buffered_len + read_len, 0);
-        // Keep cached data cached: it is read twice, and disk reads delay producers' syncs. Data that came from disk
-        // has no other readers, so drop it rather than let it evict recent records.
+        // Leave the page cache as it was before this read. Data that was already cached stays cached, because the
+        // cleaner reads it twice and disk reads delay producers' syncs. Data that had to be read from disk is evicted
+        // afterward, because nothing else is reading it and it would displace recent records.
         self.throttle.before_disk_io();
         let is_cold = !self.file.is_in_memory(self.position, read_len);
         let read = self

@@ -1,5 +1,7 @@
-//! Syncing for one log directory: group commit, which makes all its logs' writes durable in one round, and flushing of
-//! whole logs, after which recovery can skip them.
+//! Makes the logs in one log directory durable, in two ways:
+//!
+//! - Group commit syncs the recent writes of all logs together, in one round.
+//! - A flush syncs a whole log, so that recovery can skip that log.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
@@ -7,11 +9,11 @@ use crate::pending_sync::{PendingLogFlush, PendingLogSync};
 use crate::write_ahead::{WriteAheadLog, end_of_slice};
 use std::path::{Path, PathBuf};
 
-/// Maximum number of dirty files that are synced directly instead of through the write-ahead file, unless the round is
-/// small. See docs/rfcs/0002-write-ahead.md for measurements.
+/// A commit round with at most this many dirty files syncs them directly instead of using the write-ahead file. Small
+/// rounds are an exception; see `MAX_SMALL_COMMIT_BYTES`. See docs/rfcs/0002-write-ahead.md for measurements.
 const FILES_MAX: usize = 2;
-/// In a busy log directory, a round of up to this many bytes uses the write-ahead file even for a single segment,
-/// because syncing a growing segment must also write its length.
+/// In a busy log directory, a commit round of up to this many bytes uses the write-ahead file even if only one segment
+/// is dirty. Syncing the segment directly would cost more, because it must also persist the new file length.
 const MAX_SMALL_COMMIT_BYTES: u64 = 128 << 10;
 /// Maximum number of files or directories synced individually when the write-ahead file cannot be used. Beyond this,
 /// the whole file system is synced.
@@ -19,7 +21,8 @@ const MAX_INDIVIDUAL_SYNCS: usize = 8;
 /// Maximum average bytes per segment for a round to use the write-ahead file. Larger rounds are limited by device
 /// throughput, so writing the data twice costs more than a sync.
 const MAX_WAL_BYTES_PER_FILE: u64 = 256 << 10;
-/// Maximum number of newly appended bytes that a write-back follows, so that its round ends.
+/// Maximum number of bytes by which a write-back extends its range to include data appended while it runs. Without a
+/// limit, continuous appends could keep the commit round from finishing.
 const MAX_GROWTH_BYTES: u64 = 16 << 20;
 
 /// How a round was made durable.
@@ -125,8 +128,9 @@ fn sync_each<'a>(
     Ok(())
 }
 
-/// Writes back a range like [`write_back`], but keeps the next slice in flight so that the device does not idle between
-/// slices. Also covers bytes appended in the meantime, which the following sync would otherwise write in one piece.
+/// Writes a file range to the device in slices, like [`write_back`], but starts each slice before waiting for the
+/// previous one, so that the device is never idle. Also writes data that is appended in the meantime, which the
+/// following sync would otherwise have to write all at once.
 fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::io::Result<()> {
     let end_max = end + MAX_GROWTH_BYTES;
     file.start_write_back(from, end_of_slice(from, end) - from)?;

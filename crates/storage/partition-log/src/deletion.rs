@@ -1,8 +1,8 @@
 //! Pending deletions: renamed files or directories that are removed after `file.delete.delay.ms`.
 //!
-//! Until then, consumers that were reading the files can continue. The removal closes the files even if they are still
-//! being read, because an open file keeps its disk space and a slow or paused consumer may leave a response half read
-//! for minutes.
+//! During the delay, consumers that were reading the files can continue. Afterward, the files are closed and removed
+//! even if they are still being read. An open file keeps its disk space, and a slow or paused consumer could hold it
+//! open for minutes by not reading the rest of a response.
 
 use crate::disk::{Disk, OpenFile};
 use crate::error::DiskError;

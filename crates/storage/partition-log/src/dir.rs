@@ -241,8 +241,9 @@ impl LogDir {
         replay(self.disk.as_ref(), &self.path)
     }
 
-    /// Removes a write-ahead file found alongside a clean shutdown marker, which means that another program has since
-    /// used the directory and closed the logs. Returns whether there was one.
+    /// Removes a write-ahead file that was found together with a clean shutdown marker. Such a file is stale: the
+    /// marker shows that another program has since used the directory and closed its logs. Returns whether the file
+    /// existed.
     ///
     /// # Errors
     ///
@@ -385,7 +386,8 @@ impl LogDir {
 fn read_clean_shutdown(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdown>, LogError> {
     let path = dir.join(CLEAN_SHUTDOWN_FILE);
     let Some(bytes) = disk.read(&path).map_err(DiskError::context("read", &path))? else { return Ok(None) };
-    // Kafka before 4.0 left the file empty, in which case only its presence matters.
+    // Kafka versions before 4.0 wrote an empty clean shutdown marker. If the contents are not JSON, the file still
+    // indicates a clean shutdown.
     let json: Option<serde_json::Value> = serde_json::from_slice(&bytes).ok();
     let broker_epoch = json.and_then(|json| json.get("brokerEpoch")?.as_i64()).unwrap_or(-1);
     Ok(Some(CleanShutdown { broker_epoch }))

@@ -68,7 +68,8 @@ pub trait DiskFile: Send + Sync + Debug {
     ///
     /// # Errors
     ///
-    /// Returns any I/O error. The unsynced data must then be considered lost (fsyncgate).
+    /// Returns any I/O error. After an error, treat the unsynced data as lost, because a retry can succeed without
+    /// writing it (the "fsyncgate" problem).
     fn sync_data(&self) -> io::Result<()>;
     /// Truncates or extends the file.
     ///
@@ -104,13 +105,13 @@ pub trait DiskFile: Send + Sync + Debug {
         let _ = (position, len);
         Ok(())
     }
-    /// Writes the dirty pages of a range to the device and waits until it has accepted them. They are not durable until
-    /// [`DiskFile::sync_data`].
+    /// Writes the dirty pages of a range to the device and waits until the device has accepted them. The pages are not
+    /// durable until [`DiskFile::sync_data`] is called.
     ///
     /// # Errors
     ///
-    /// Treat an error like a failed sync. The kernel reports each error only once, so the following sync would not
-    /// report it.
+    /// Returns any I/O error, which the caller must treat like a failed sync. The kernel reports each write error only
+    /// once, so a later sync would not report it again.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         let _ = (position, len);
         Ok(())
@@ -124,13 +125,15 @@ pub trait DiskFile: Send + Sync + Debug {
         let _ = (position, len);
         Ok(())
     }
-    /// Advises that a range will not be read again soon, so that it does not evict other pages from the page cache. Has
-    /// no effect on systems without such advice. Up to 2 MiB before the range may also be dropped.
+    /// Asks the kernel to drop a range from the page cache. Use this for data that will not be read again soon, so that
+    /// it does not displace other pages. Up to 2 MiB before the range may also be dropped. Has no effect on systems
+    /// without `posix_fadvise`.
     fn evict_from_cache(&self, position: u64, len: usize) {
         let _ = (position, len);
     }
-    /// Drops the file's clean pages from the page cache, so that the next read returns what is on the device. After a
-    /// failed sync, the cache holds pages that are marked clean but never reached the device (fsyncgate).
+    /// Drops the file's clean pages from the page cache, so that the next read returns what is on the device. This is
+    /// needed after a failed sync, because the kernel then marks pages as clean even though they never reached the
+    /// device (the "fsyncgate" problem).
     ///
     /// # Errors
     ///
@@ -224,9 +227,11 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn sync_filesystem(&self, path: &Path) -> io::Result<()>;
-    /// Ensures that [`Disk::sync_filesystem`] on this directory reports every write error from now on. Otherwise it
-    /// would miss an error that was already reported to another caller, just as a file opened after the error does
-    /// (errseq). Needed if the directory shares its file system with another log directory.
+    /// Ensures that [`Disk::sync_filesystem`] on `path` reports every write error that occurs from now on.
+    ///
+    /// On Linux, a descriptor opened after a write error does not see that error if another caller has already received
+    /// it (the kernel's `errseq` mechanism). Call this if the directory shares its file system with another log
+    /// directory, whose sync could otherwise consume the error.
     ///
     /// # Errors
     ///
@@ -290,7 +295,8 @@ fn new_segment_reader(file: Arc<dyn DiskFile>) -> SegmentReader {
     OpenFile::new(file).read().expect("a newly opened file should be readable")
 }
 
-/// Maximum number of buffers per write: a header, a payload and a few more. Additional buffers go into the next write.
+/// Maximum number of buffers passed to one vectored write. This is enough for a header, a payload and two more buffers;
+/// any further buffers go into the next write.
 const MAX_IO_SLICES: usize = 4;
 
 /// Returns I/O slices for at most `take` bytes of `bufs`, skipping the first `skip` bytes. Does not allocate, because

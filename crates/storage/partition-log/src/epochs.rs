@@ -24,8 +24,8 @@ pub struct LeaderEpochs {
 
 /// Name of the checkpoint file in a partition directory.
 pub(crate) const FILE: &str = "leader-epoch-checkpoint";
-/// Name of the temporary file. Differs from the one that [`Disk::replace_atomically`] uses, so that the two writes cannot
-/// interfere.
+/// Name of the temporary file used when many checkpoints are written together. It differs from the temporary name that
+/// [`Disk::replace_atomically`] uses, so that the two ways of writing the checkpoint cannot interfere.
 const TEMP_FILE: &str = "leader-epoch-checkpoint.new.tmp";
 
 impl LeaderEpochs {
@@ -86,7 +86,8 @@ impl LeaderEpochs {
             return false;
         }
         self.entries.retain(|entry| entry.epoch < epoch && entry.start < start);
-        // Most logs have only one or a few epochs, and a vector's first growth would allocate four.
+        // Grow by exactly one entry to save memory. Most logs have only one or a few epochs, and `Vec` would otherwise
+        // allocate room for four.
         self.entries.reserve_exact(1);
         self.entries.push(EpochEntry { epoch, start });
         true
@@ -110,9 +111,10 @@ impl LeaderEpochs {
         self.entries.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
     }
 
-    /// Returns the largest epoch that is at most `epoch`, with its end offset (KIP-279). If `epoch` is older than all
-    /// entries, it is returned with the start offset of the first one. Returns `None` if there are no entries, or
-    /// `epoch` is negative or newer than the latest.
+    /// Returns the largest known epoch that is at most `epoch`, together with its end offset (KIP-279).
+    ///
+    /// If `epoch` is older than all entries, returns `epoch` itself and the start offset of the oldest entry. Returns
+    /// `None` if there are no entries, or if `epoch` is negative or newer than the latest epoch.
     #[must_use]
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
         let latest = self.latest()?;
@@ -137,8 +139,8 @@ impl LeaderEpochs {
         before != self.entries.len()
     }
 
-    /// Removes the entries before `start`, except the one that contains it, which is moved up to `start`. Returns true
-    /// if anything changed.
+    /// Removes the epochs that end at or before `start`. The epoch that contains `start` is kept, and its start offset
+    /// is raised to `start`. Returns true if anything changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
         let covering = self.entries.iter().rposition(|entry| entry.start <= start);
         let Some(at) = covering else { return false };

@@ -37,7 +37,8 @@ pub enum LogError {
     /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Data below the recovery point is corrupt. It was synced earlier, so it is reported rather than truncated.
+    /// Data below the recovery point is corrupt. That data had been synced, so the damage is not an interrupted write,
+    /// and recovery reports it instead of truncating the log.
     #[error("{path} is corrupt at byte {position}, in data that was already synced: {reason}", path = path.display())]
     Corrupt {
         /// The corrupt file.
@@ -69,10 +70,10 @@ impl LogError {
         LogError::Malformed { path: path.into(), reason: reason.to_string() }
     }
 
-    /// Converts this into a failure that takes only this log directory offline.
+    /// Converts this error into a [`DiskError`], which takes only the affected log directory offline.
     ///
-    /// As in Kafka, a directory that is unformatted or in use has not failed. That is an operator error, and the node
-    /// does not start.
+    /// As in Kafka, a directory that is unformatted or locked by another process does not count as failed. Both cases
+    /// are operator errors that prevent the node from starting.
     ///
     /// # Errors
     ///
@@ -99,7 +100,8 @@ pub enum AppendError {
     /// The batch failed producer validation, for example because its producer epoch is stale (KIP-98).
     #[error(transparent)]
     Producer(#[from] crate::ProducerStateError),
-    /// Earlier batches that are needed to validate this one are corrupt.
+    /// The batch cannot be validated, because the producer's earlier batches had to be read from the log and are
+    /// corrupt.
     #[error("the producer's earlier batches in the log are corrupt: {0}")]
     CorruptLog(record::BatchError),
     /// A replicated batch does not start at the log end offset.

@@ -10,9 +10,9 @@ use crate::error::DiskError;
 use std::path::{Path, PathBuf};
 use types::{Offset, ProducerId, Timestamp};
 
-/// Number of entries buffered before a write, and read at a time. Equals one page of offset index entries.
+/// Number of index entries that are written or read together. This many offset index entries fill one 4 KiB page.
 const PAGE_ENTRIES: usize = 512;
-/// Size in bytes of the largest page, that of the time index.
+/// Maximum size in bytes of a page of `PAGE_ENTRIES` entries. Time index entries are the largest, at 12 bytes each.
 const PAGE_BYTES_MAX: usize = PAGE_ENTRIES * 12;
 
 /// An entry of a sparse index.
@@ -172,9 +172,9 @@ struct Page<E> {
 enum PageSearchResult<E> {
     /// The entry is in the page.
     Found(E),
-    /// The entry is before the page, if it exists.
+    /// The entry being searched for comes before this page, if it exists at all.
     Before,
-    /// The entry is the page's last one or comes after it.
+    /// The entry being searched for is either the last entry of this page or on a later page.
     After,
 }
 
@@ -194,13 +194,15 @@ impl<E: IndexEntry> Index<E> {
         if entries_on_disk > 0 {
             index.last = Some(index.read_entry(disk, path, entries_on_disk - 1)?);
         }
-        // A file that was preallocated and never trimmed ends in zeros.
+        // Do not trust a file whose last entry is zero, unless that is its only entry. Trailing zeros mean that the
+        // file was preallocated and never trimmed.
         let trusted = index.last.is_none_or(|last| last.key() > 0 || entries_on_disk == 1);
         Ok(trusted.then_some(index))
     }
 
-    /// Loads the leading entries of a `len`-byte file for which `predicate` is true. All such entries must precede the
-    /// others. The trailing zeros of a preallocated file are not entries.
+    /// Loads entries from the start of a `len`-byte index file for as long as `predicate` is true. Every entry that
+    /// satisfies `predicate` must come before every entry that does not. The trailing zeros of a preallocated file are
+    /// ignored.
     pub(crate) fn load_while(
         disk: &dyn Disk,
         path: &Path,
@@ -298,7 +300,8 @@ impl<E: IndexEntry> Index<E> {
         self.floor_by(disk, path, |entry| entry.key() <= key)
     }
 
-    /// Returns the last of the leading entries for which `predicate` is true.
+    /// Returns the last entry for which `predicate` is true. Every entry that satisfies `predicate` must come before
+    /// every entry that does not.
     pub(crate) fn floor_by(
         &mut self,
         disk: &dyn Disk,
@@ -327,7 +330,8 @@ impl<E: IndexEntry> Index<E> {
         }
         let path = &path();
         let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
-        // Most lookups that miss the cached page continue on the next one.
+        // If the entry is after the cached page, try the next page first, because most readers move through the log
+        // sequentially.
         if let (PageSearchResult::After, Some(page)) = (self.search_page(&predicate), &self.page) {
             let next = page.first_index + page.entries.len() - 1;
             self.load_page(file.as_ref(), path, next)?;

@@ -56,8 +56,8 @@ pub struct LogOptions {
     pub recovery_point: Offset,
     /// The checkpointed log start offset.
     pub log_start: Offset,
-    /// The offset below which the log has been compacted, regardless of the topic's current cleanup policy. 0 if it
-    /// never was.
+    /// The offset below which the log has been compacted, or 0 if the log has never been compacted. Applies even if the
+    /// topic's cleanup policy no longer includes `compact`.
     pub first_dirty_offset: Offset,
     /// Whether the log directory was shut down cleanly, so that no recovery scan is needed.
     pub had_clean_shutdown: bool,
@@ -88,7 +88,8 @@ pub struct Log {
     segments: Vec<Segment>,
     /// The local log start offset.
     log_start: Offset,
-    /// The log start offset if the first records exist only in tiered storage. Always below `log_start`.
+    /// The log start offset when the oldest records exist only in tiered storage, and `None` otherwise. If set, it is
+    /// below `log_start`, the local log start offset.
     tiered_start: Option<Offset>,
     /// The offset up to which the log has been uploaded to tiered storage; see `tiered`.
     remote_end_offset: Offset,
@@ -98,30 +99,34 @@ pub struct Log {
     first_dirty_offset: Offset,
     producers: ProducerStates,
     epochs: LeaderEpochs,
-    /// Index and snapshot files that the next flush must sync, because they are trusted below the recovery point. Each
-    /// is identified by base offset and suffix.
+    /// Index and producer snapshot files that the next flush must sync, each identified by base offset and suffix. They
+    /// must be durable because recovery does not rebuild such files below the recovery point.
     unsynced_files: Vec<(Offset, &'static str)>,
-    /// Whether the partition directory has unsynced entries for segments or for the file that identifies their topic.
+    /// Whether the partition directory needs a sync, because it has new entries for segment files or for
+    /// `partition.metadata`.
     dir_entries_dirty: bool,
     /// Whether the partition directory was created but its entry in the log directory is not synced yet.
     dir_is_new: bool,
-    /// Whether the leader epoch checkpoint lacks an epoch that has records. It is written by the next flush; until
-    /// then, recovery rebuilds the epochs from the batches.
+    /// Whether records were appended in a leader epoch that is not in the leader epoch checkpoint file yet. The next
+    /// flush writes the file. After a crash before that flush, recovery rebuilds the epochs from the batches.
     epochs_dirty: bool,
     /// Whether the latest leader epoch has no records yet.
     epoch_pending: bool,
     /// Whether anything was written since the log was opened or last flushed.
     has_unflushed_writes: bool,
-    /// Whether the log was flushed since it was opened or closed. A flush omits files that only a close writes.
+    /// Whether closing the log must still write files even if nothing has been appended since the last flush. Set by a
+    /// flush, because a flush skips some data that a close writes, such as the final time index entry.
     needs_close: bool,
     /// Offset of the producer snapshot written by the last flush. The next flush replaces it.
     flushed_snapshot: Option<Offset>,
-    /// Truncation counter. A sync that started before a truncation does not cover records appended after it.
+    /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since
+    /// that sync does not cover records appended after the truncation.
     truncation_count: u64,
     /// The write-ahead file that can make appends durable before the segments are synced, and the topic ID to tag them
     /// with.
     wal: Option<(Arc<WriteAheadLog>, Uuid)>,
-    /// Cached search for the maximum timestamp since the log start offset moved; see `max_timestamp`.
+    /// Cached progress of the search for the largest timestamp in a segment whose first records have been deleted. See
+    /// the `max_timestamp` module.
     max_timestamp_scan: Option<Box<max_timestamp::StartSegmentScan>>,
     /// The error that took the log offline.
     offline: Option<Box<DiskError>>,
@@ -222,9 +227,10 @@ impl Log {
         self.append_as_leader(now, batch, epoch, Write::Immediate)
     }
 
-    /// Appends like [`Log::append`], but may buffer the batch in memory until the log is read or [`Log::prepare_sync`]
-    /// is called, so that many small batches cost one write. Acknowledge the batch only after its commit or
-    /// [`Log::write_buffered`].
+    /// Appends like [`Log::append`], but may buffer the batch in memory so that many small batches need only one write.
+    /// The buffer is written when the log is read or [`Log::prepare_sync`] is called.
+    ///
+    /// Do not acknowledge the batch until it has been committed to disk or [`Log::write_buffered`] has been called.
     ///
     /// # Errors
     ///
@@ -329,11 +335,12 @@ impl Log {
             self.roll_at(self.log_end)?;
         }
         if header.base_offset > self.log_end && !self.active().segment.can_hold_offset(header.last_offset()) {
-            // Compaction on the leader left a gap that exceeds a segment's 32-bit relative offsets.
+            // Compaction on the leader left an offset gap too large for the active segment's 32-bit relative offsets,
+            // so start a new segment at this batch.
             self.roll_at(header.base_offset)?;
         }
-        // The epoch's start offset survives a crash: it is recovered from the checkpoint or from the epoch's first
-        // batch.
+        // Update the leader epochs in memory only. After a crash, the epoch's start offset is recovered either from the
+        // checkpoint or from the epoch's first batch.
         let is_new = self.epochs.assign(header.leader_epoch, header.base_offset);
         self.epochs_dirty |= std::mem::take(&mut self.epoch_pending) || is_new;
         self.has_unflushed_writes = true;
@@ -396,8 +403,8 @@ impl Log {
         if segment.size == 0 {
             return Ok(false);
         }
-        // Reserve room for the final time index entry written on roll. Kafka maps at most `segment.index.bytes` and
-        // fails to start if the active segment's index is larger.
+        // Roll while the time index still has room for the final entry that a roll writes. Kafka memory-maps at most
+        // `segment.index.bytes` of an index, and fails to start if the active segment's index is larger.
         if segment.size + header.size as u64 > config.segment_bytes
             || !segment.can_hold_offset(header.last_offset())
             || segment.offsets.bytes() + 8 > config.segment_index_bytes
@@ -409,8 +416,9 @@ impl Log {
             crate::ReadError::Disk(error) => error,
             other => DiskError::context("read", &partition_dir.path())(std::io::Error::other(other.to_string())),
         })?;
-        // Measure age by record timestamps, so that copying in old records does not roll a segment for each. Use the
-        // clock if the records have no timestamps.
+        // Measure the segment's age as the difference between this batch's timestamp and the first batch's. Using the
+        // current time instead would roll a new segment for every batch when old records are copied in. Fall back to
+        // the clock only if the first batch has no timestamp.
         let age = match first.filter(|first| first.0 >= 0) {
             Some(first) => header.max_timestamp.millis_since(first),
             None => now.millis_since(segment.init_first_append_time(now)),
@@ -441,8 +449,8 @@ impl Log {
         segment.flush_indexes(disk.as_ref(), partition_dir, true)?;
         let rolled = segment.base;
         if may_have_holes {
-            // If a power loss kept the next segment but lost the tail of this one, recovery could not distinguish that
-            // gap from one left by compaction. So sync this segment before creating the next.
+            // Sync this segment before creating the next one. Otherwise, a power loss could keep the next segment but
+            // lose the end of this one, and recovery could not tell that offset gap from one left by compaction.
             let synced = segment.file(disk.as_ref(), partition_dir)?.sync_data();
             synced.map_err(DiskError::with_context("sync", || partition_dir.file(rolled, "log")))?;
         }
@@ -454,8 +462,8 @@ impl Log {
         Ok(())
     }
 
-    /// Schedules a segment's indexes to be synced by the next flush, because they are trusted once the recovery point
-    /// passes the segment.
+    /// Schedules a segment's indexes to be synced by the next flush. They must be durable before the recovery point
+    /// passes the segment, because recovery will no longer rebuild them.
     fn schedule_index_sync(&mut self, base: Offset) {
         for suffix in ["index", "timeindex"] {
             self.schedule_sync(base, suffix);
@@ -480,7 +488,7 @@ impl Log {
         Ok(())
     }
 
-    /// Releases completed transactions below the high watermark.
+    /// Stops tracking completed transactions whose marker is below the new high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.producers.on_high_watermark(high_watermark);
     }
@@ -501,8 +509,8 @@ impl Log {
         self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
     }
 
-    /// Removes the latest epoch if it has no records. A leader that becomes a follower may still receive records from
-    /// an earlier epoch.
+    /// Removes the latest leader epoch if no records were appended in it. This is needed when a leader becomes a
+    /// follower, because the new leader may send it records from an earlier epoch.
     pub fn remove_empty_epoch(&mut self) {
         if std::mem::take(&mut self.epoch_pending) {
             self.epochs.truncate_from_end(self.log_end);

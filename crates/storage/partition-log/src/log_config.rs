@@ -36,7 +36,8 @@ pub struct LogConfig {
     /// `max.decompressed.message.bytes`: the maximum size of one record of a compressed batch during a timestamp
     /// lookup.
     pub max_decompressed_bytes: usize,
-    /// Safety checks to disable. Used only by negative controls in tests.
+    /// Safety checks to disable. Only tests set this, to prove that they fail when a check is missing (a negative
+    /// control).
     pub disabled_checks: DisabledSafetyChecks,
 }
 

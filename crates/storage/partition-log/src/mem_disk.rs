@@ -1,9 +1,10 @@
 //! An in-memory disk with fault injection, for tests and simulation. It is deterministic for a given seed.
 //!
-//! Each file has durable contents and an ordered list of changes since its last sync, and each directory has the same
-//! for its entries. A power loss keeps what was synced and an arbitrary part of the rest, which can mean torn and
-//! reordered writes, files extended with zeros, and lost directory entries. Faults can be injected at a chosen
-//! operation: read, write and sync errors, a full disk, bit flips and power loss.
+//! Each file and directory has a durable state and an ordered list of changes made since its last sync. A simulated
+//! power loss keeps the durable state and an arbitrary subset of the unsynced changes. This can produce partial writes,
+//! reordered writes, files extended with zeros, and lost directory entries.
+//!
+//! Faults can be injected at a chosen operation: read, write and sync errors, a full disk, bit flips and power loss.
 
 mod file;
 mod names;
@@ -58,7 +59,7 @@ struct DiskState {
     read_count: u64,
     /// Value of `operations` at which a power loss is simulated.
     power_loss_at: Option<u64>,
-    /// The disk state left by that power loss.
+    /// The state of the disk after the power loss scheduled by `power_loss_at`, once it has occurred.
     crashed_disk: Option<FaultyMemDisk>,
     /// Free space in bytes.
     free_bytes: u64,
@@ -130,7 +131,8 @@ impl DiskState {
         }
     }
 
-    /// Returns the fault that triggers on this operation, if any. The operation matches all of `kinds`.
+    /// Returns the pending fault that triggers on the current operation, if any. `kinds` lists the kinds of fault that
+    /// can apply to this operation.
     fn take_triggered_fault(&mut self, kinds: &[DiskFault]) -> Option<DiskFault> {
         let mut triggered = None;
         self.faults.retain_mut(|(kind, left)| {
@@ -241,8 +243,8 @@ impl FaultyMemDisk {
         lock_unpoisoned(&self.shared).now = now;
     }
 
-    /// Schedules a power loss after `operations` more operations. Code that uses this disk is unaffected;
-    /// [`FaultyMemDisk::take_crashed_disk`] returns the state that the power loss left.
+    /// Schedules a simulated power loss after `operations` more operations. This disk keeps working normally. The state
+    /// that the power loss would leave is saved as a separate disk, which [`FaultyMemDisk::take_crashed_disk`] returns.
     pub fn schedule_power_loss(&self, operations: u64) {
         let mut shared = lock_unpoisoned(&self.shared);
         shared.power_loss_at = Some(shared.operations + operations);
@@ -418,8 +420,9 @@ impl Disk for FaultyMemDisk {
         let fails = shared.take_triggered_fault(&[DiskFault::Sync]).is_some();
         let DiskState { files, rng, names, .. } = &mut *shared;
         if fails {
-            // Fail only the files under this directory. A real kernel would also report the error to a later sync of a
-            // file in another directory, but this disk reports each error once.
+            // Lose unsynced data only in files under this directory. A real kernel would report a lost write in another
+            // directory to that file's next sync, but this disk reports each error only once, so the loss would go
+            // unnoticed.
             names.files_below(path)?.into_iter().for_each(|number| files[number].fail_sync(rng));
             return Err(io_error("syncfs"));
         }

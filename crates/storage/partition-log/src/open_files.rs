@@ -27,7 +27,8 @@ struct ClockEvictionRing {
 }
 
 impl ClockEvictionRing {
-    /// Returns whether the file at the clock hand can be evicted or is already closed.
+    /// Returns whether the file that the CLOCK algorithm is currently examining is already closed or has not been used
+    /// recently. Clears the file's "accessed" flag.
     fn is_evictable(&self) -> bool {
         self.files[self.clock_hand].upgrade().is_none_or(|file| file.is_closed() || !file.take_accessed())
     }
@@ -55,7 +56,8 @@ impl FileLimitedDisk {
             clock.files.push(file);
             return;
         }
-        // Sweep at most once: a cleared use flag is set again only if a log accesses the file in the meantime.
+        // One pass over the files is enough to find one to evict, because the pass clears each "accessed" flag and only
+        // a concurrent access sets it again.
         for _ in 0..clock.files.len() {
             if clock.is_evictable() {
                 break;

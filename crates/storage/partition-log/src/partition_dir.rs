@@ -53,8 +53,8 @@ impl PartitionDirPath {
     }
 }
 
-/// Creates a directory whose log directory path is not shared. Intended for a node's only log of a kind, and for tools
-/// and tests.
+/// Creates a partition directory path with its own copy of the log directory path. Use this where sharing saves
+/// nothing: for a log that exists only once per node, and in tools and tests.
 impl From<&Path> for PartitionDirPath {
     fn from(path: &Path) -> PartitionDirPath {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -75,7 +75,7 @@ mod tests {
     use types::Offset;
 
     #[test]
-    fn composed_paths_match_original() {
+    fn partition_dir_path_reproduces_the_path_it_was_created_from() {
         for path in ["/d/t-0", "t-0", "a/b/t-0", "/t-0"] {
             let dir = PartitionDirPath::from(Path::new(path));
             assert_eq!((dir.path().as_path(), &**dir.name()), (Path::new(path), "t-0"));

@@ -21,7 +21,8 @@ pub struct WriteAheadKey {
 /// A byte range of a segment that is written but not yet durable.
 #[derive(Clone, Debug)]
 pub struct UnsyncedWrite {
-    /// The segment's `.log` file. It may be closed before the commit, unless the ticket has no key.
+    /// The segment's `.log` file. It may be closed before the commit runs, and is then reopened. If the pending sync
+    /// has no write-ahead `key`, the file is kept open instead.
     pub file: Arc<OpenFile>,
     /// The segment's base offset.
     pub base: Offset,
@@ -60,24 +61,24 @@ pub struct PendingLogSync {
     pub writes: Vec<UnsyncedWrite>,
     /// Directories with unsynced entries.
     pub dirs: Vec<PathBuf>,
-    /// The log end offset when the ticket was created.
+    /// The log end offset when this pending sync was created.
     pub end_offset: Offset,
-    /// The log's truncation count when the ticket was created.
+    /// The number of times that the log had been truncated when this pending sync was created.
     pub truncation_count: u64,
-    /// The truncation count of the whole log directory when the ticket was created. The write-ahead file rejects a
-    /// ticket with an outdated count.
+    /// The total number of truncations of all logs in the log directory when this pending sync was created. If the
+    /// count has changed since, the data is not written to the write-ahead file, because it may have been truncated.
     pub dir_truncation_count: u64,
     /// The key under which the data may go into the write-ahead file. `None` for a log whose segments are always synced
     /// directly.
     pub key: Option<WriteAheadKey>,
-    /// Whether this is a low-priority commit: no request waits for it and it may be large, so the syncs of other logs
-    /// on the device go first.
+    /// Whether the commit has low priority, because no request is waiting for it and it may be large. Syncs of other
+    /// logs on the same device take precedence over it.
     pub is_low_priority: bool,
 }
 
 impl PendingLogSync {
-    /// Advises the kernel to drop the ticket's synced data from the page cache. Applies only to low-priority tickets,
-    /// whose gigabytes of old records would otherwise evict the recent records of other partitions.
+    /// Advises the kernel to drop the synced data from the page cache. Applies only to low-priority commits, which can
+    /// write gigabytes of old records that would otherwise displace the recent records of other partitions.
     pub fn evict_from_cache(&self) {
         for write in self.writes.iter().filter(|_| self.is_low_priority) {
             if let Some(file) = write.file.get() {
@@ -96,9 +97,9 @@ pub struct PendingLogFlush {
     pub files: Vec<PathBuf>,
     /// Directories to sync after [`crate::Log::rename_flushed_files`] has been called.
     pub dirs: Vec<PathBuf>,
-    /// The log end offset when the ticket was created.
+    /// The log end offset when this flush was started.
     pub end_offset: Offset,
-    /// The log's truncation count when the ticket was created.
+    /// The number of times that the log had been truncated when this flush was started.
     pub truncation_count: u64,
     /// Whether a new leader epoch checkpoint is waiting to be renamed into place.
     pub has_pending_rename: bool,

@@ -64,8 +64,8 @@ pub struct ProducerEntry {
     /// Start of the idle period: the time of the first expiration check after the producer's last activity. `None`
     /// until that check.
     idle_since: Option<Monotonic>,
-    /// Whether the entry came from a snapshot, which keeps only the last batch, so that the log may hold more of the
-    /// deduplication window.
+    /// Whether `batches` may be missing some of the producer's last five batches. This happens when the entry was
+    /// loaded from a snapshot, which stores only the last batch; the others can be read from the log.
     pub(crate) has_partial_dedup_window: bool,
 }
 
@@ -164,8 +164,8 @@ pub struct ProducerStates {
 }
 
 impl ProducerStates {
-    /// Returns the producers whose batches are all before `offset`, which a log starting there cannot learn about by
-    /// replay.
+    /// Returns the state of the producers whose batches all precede `offset`. A log that starts at `offset` cannot
+    /// rebuild this state by replaying its own batches.
     #[must_use]
     pub fn producers_before(&self, offset: Offset) -> ProducerStates {
         let is_before = |(_, entry): &(&ProducerId, &ProducerEntry)| {
@@ -286,10 +286,12 @@ impl ProducerStates {
 
     /// Removes producers that have no open transaction and have been idle for `expiration_ms`.
     ///
-    /// Unlike in Kafka, record timestamps are not used: a producer of old records would expire while it is writing, and
-    /// its next retry would be duplicated. The wall clock is not used either, because it can jump. A producer loaded at
-    /// startup counts as active at that time, because Kafka may have written the snapshot and its last activity is
-    /// unknown.
+    /// Idle time is measured with the monotonic clock, because the wall clock can jump. Kafka uses record timestamps
+    /// instead, so a producer that writes old records can expire while it is active, and its next retry is then
+    /// appended as a duplicate.
+    ///
+    /// A producer loaded at startup counts as active at startup. Its real last activity is unknown, because the
+    /// snapshot may have been written by Kafka.
     pub fn expire(&mut self, now: Monotonic, expiration_ms: i64) {
         let is_live = |entry: &mut ProducerEntry| {
             let idle_since = *entry.idle_since.get_or_insert(now);
@@ -298,15 +300,16 @@ impl ProducerStates {
         self.producers.retain(|_, entry| is_live(entry));
     }
 
-    /// For a producer with an incomplete window, returns its epoch, the first known offset and the number of missing
-    /// batches.
+    /// If some of a producer's last five batches are not tracked, returns the producer's epoch, the first offset of its
+    /// oldest tracked batch, and the number of missing batches.
     pub(crate) fn partial_dedup_window(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {
         let entry = self.producers.get(&id).filter(|entry| entry.has_partial_dedup_window)?;
         let first = entry.batches.front()?;
         Some((entry.epoch, first.first_offset, BATCHES_MAX.saturating_sub(entry.batches.len())))
     }
 
-    /// Completes a producer's window with the batches that precede the known ones, given oldest first.
+    /// Fills in a producer's deduplication window with the `earlier` batches, which precede the tracked ones and must
+    /// be ordered oldest first.
     pub(crate) fn complete(&mut self, id: ProducerId, earlier: impl DoubleEndedIterator<Item = BatchHeader>) {
         let Some(entry) = self.producers.get_mut(&id) else { return };
         entry.has_partial_dedup_window = false;

@@ -14,7 +14,8 @@ use types::{Offset, Timestamp};
 
 /// Read size in bytes when scanning for a batch.
 const SCAN_BYTES: usize = 4 * 1024;
-/// Index entries at least this many bytes apart correspond to one batch each, unless the index interval is larger.
+/// If two adjacent offset index entries are at least this many bytes apart, lookups assume that the segment holds large
+/// batches with one index entry each. The assumption does not hold if `index.interval.bytes` is larger than this.
 const LARGE_BATCH_BYTES: u64 = 4 * SCAN_BYTES as u64;
 
 /// Number of bytes at the end of the log that are assumed to be in the page cache.
@@ -24,19 +25,20 @@ const CACHED_TAIL_BYTES: u64 = 4 << 20;
 const MAX_BUFFERED_BATCH_BYTES: usize = 16 << 10;
 /// Maximum size of the write buffer in bytes.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
-/// Initial buffer capacity, in batches the size of the first. Producers have five batches in flight, and the first is
-/// usually written immediately.
+/// Initial capacity of the write buffer, as a multiple of the size of the first buffered batch. A producer has up to
+/// five batches in flight, and the first is usually written without buffering.
 const INITIAL_BUFFER_BATCHES: usize = 4;
 
 /// When the bytes of an append are written to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Write {
-    /// Before the append returns. A small batch is written together with the buffered ones.
+    /// The batch is written before the append returns. A small batch is written in the same call as any buffered
+    /// batches.
     Immediate,
-    /// No later than the next read or sync, together with the batches that follow.
+    /// The batch is buffered, and is written together with later batches no later than the next read or sync.
     Buffered,
-    /// By [`Segment::write_deferred`], or never after [`Segment::mark_write_failed`]. The caller must call one of the two before any
-    /// other use of the file.
+    /// The caller writes the batch later with [`Segment::write_deferred`], or abandons it with
+    /// [`Segment::mark_write_failed`]. One of the two must be called before any other use of the file.
     Deferred,
 }
 
@@ -70,7 +72,8 @@ pub(crate) struct Segment {
     max_timestamp: Option<(Timestamp, Offset)>,
     /// Max timestamp of the first batch, from which the segment's age is measured.
     first_timestamp: Option<Timestamp>,
-    /// Time of this process's first append, used for the age if the first batch has no timestamp. `NONE` until then.
+    /// The time at which this process first appended to the segment, or `NONE` if it has not. Used to compute the
+    /// segment's age if the first batch has no timestamp.
     first_append_time: Timestamp,
     file: Option<Arc<OpenFile>>,
     /// Position of the first batch appended since the segment was opened, or `u64::MAX` if there is none.
@@ -124,7 +127,8 @@ impl Segment {
         }
     }
 
-    /// Returns the file, for work that finishes before the next operation on the log.
+    /// Returns the segment's file. The caller must finish using it before the next operation on the log; use `reader`
+    /// for longer access.
     pub(crate) fn file(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<Arc<dyn DiskFile>, DiskError> {
         self.write_buffered(disk, dir)?;
         self.get_or_open_file(disk, dir)
@@ -188,7 +192,8 @@ impl Segment {
         self.time_index.drop_cached_page();
         if self.first_dirty_position.is_none() {
             self.file.iter().for_each(|file| file.close());
-            // Keep the handle until the file's readers have closed it, because the segment may be deleted before then.
+            // If readers still have the file open, keep the handle, so that the file can be force-closed if the segment
+            // is deleted before they finish.
             self.file = self.file.take().filter(|file| !file.is_closed());
         }
     }
@@ -199,9 +204,10 @@ impl Segment {
         self.file.take()
     }
 
-    /// Takes the byte range not yet covered by a pending sync. The pending sync normally holds no descriptor of its
-    /// own, because a group commit can cover ten thousand logs. With `keep_open` it does, for callers that cannot
-    /// reopen the file.
+    /// Returns the byte range that no pending sync covers yet, and marks it as covered.
+    ///
+    /// The returned range normally does not keep the file open, because one group commit can cover 10,000 logs. Set
+    /// `keep_open` if the caller cannot reopen the file.
     pub(crate) fn take_unsynced_range(
         &mut self,
         disk: &dyn Disk,
@@ -228,8 +234,8 @@ impl Segment {
         index_interval: u64,
     ) -> Result<(), DiskError> {
         self.load_max_timestamp(disk, dir)?;
-        // Write the first batch after a commit immediately. It is often the only one, and the committer would otherwise
-        // do the writes of all partitions sequentially.
+        // Do not buffer the first batch after a commit. It is often the only batch before the next commit, and
+        // buffering it would leave the committer thread to do the writes of all partitions one after another.
         let may_wait = write == Write::Buffered && self.first_dirty_position.is_some();
         let ends_buffer = write == Write::Immediate && !self.buffered_bytes().is_empty();
         let is_buffered = (may_wait || ends_buffer) && header.size <= MAX_BUFFERED_BATCH_BYTES;
@@ -410,8 +416,9 @@ impl Segment {
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
             let header = self.check_batch_bounds(position, BatchHeader::parse(&window[inside..len])?)?;
-            // Consumers verify the CRC of what they receive, but a header whose last offset is too low would make reads
-            // skip the batch.
+            // Check the header's offset range for consistency. Consumers verify the CRC of the batches that they
+            // receive, but if the last offset is corrupt and too low, reads would skip this batch and no consumer would
+            // notice.
             let offsets = header.last_offset().0 - header.base_offset.0 + 1;
             if offsets < i64::from(header.record_count) {
                 return Err(ReadError::Corrupt(BatchError::Record { index: 0, reason: "more records than offsets" }));
@@ -436,8 +443,9 @@ impl Segment {
         self.search_batches(disk, dir, offset, |header| header.last_offset() >= offset)
     }
 
-    /// Fast path for large batches, where each index entry covers one batch, so the preceding batch need not be read.
-    /// Trusts the index entry only if it points to exactly that batch.
+    /// Locates a batch directly from its index entry. This is a fast path for segments with large batches, where every
+    /// batch has its own entry, so no scan from the preceding entry is needed. The entry is used only if the batch that
+    /// it points to contains `offset` and matches the entry.
     fn locate_large_batch(
         &mut self,
         disk: &dyn Disk,
@@ -461,7 +469,8 @@ impl Segment {
         }
     }
 
-    /// Returns the first batch for which `predicate` is true, which must not precede the batch that contains `offset`.
+    /// Returns the first batch for which `predicate` is true. `predicate` must be false for all batches before the one
+    /// that contains `offset`.
     ///
     /// Indexes have no checksum, and trusting a corrupt one would skip records. The index is therefore used only if it
     /// points to a batch that starts at or before `offset`; otherwise the segment is scanned from its start.
@@ -591,7 +600,8 @@ impl Segment {
         dir: &PartitionDirPath,
         time: Timestamp,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        // An entry with a timestamp of at most `time - 1` guarantees that everything up to it is older than `time`.
+        // Start from the last time index entry with a timestamp below `time`. All records up to that entry are older
+        // than `time` and can be skipped.
         let base = self.base;
         let entry = self.time_index.floor(disk, || dir.file(base, "timeindex"), time.0.saturating_sub(1))?;
         let mut position = 0;
@@ -607,13 +617,15 @@ impl Segment {
         self.scan(disk, dir, position, |header| header.max_timestamp >= time)
     }
 
-    /// Resumes indexing as if all batches up to `header`, the batch of the last index entry, had been processed.
+    /// Restores the indexing state as if all batches up to and including `header` had just been indexed. `header` must
+    /// be the batch that the last offset index entry points to.
     pub(crate) fn resume_indexing_after(&mut self, header: &BatchHeader, newest: (Timestamp, Offset)) {
         self.max_timestamp = Some(newest);
         self.bytes_since_index_entry = header.size as u64;
     }
 
-    /// Restores the number of bytes since the last index entry, which appends need after a clean start.
+    /// Recomputes how many bytes were appended after the last offset index entry. After a clean restart, appends need
+    /// this count to decide when to add the next entry.
     pub(crate) fn restore_bytes_since_index(&mut self) {
         let indexed = self.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         self.bytes_since_index_entry = self.size.saturating_sub(indexed);

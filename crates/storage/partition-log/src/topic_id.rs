@@ -80,8 +80,8 @@ pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
     found.len() == expected.len() && (1..=MAX_CORRUPT_BYTES).contains(&differ())
 }
 
-/// Works like [`owner`] for a caller that knows that the directory belonged to topic `id`: a slightly corrupt file
-/// counts as that topic's.
+/// Works like [`owner`], but treats a slightly corrupt `partition.metadata` as belonging to topic `id`. Use this if the
+/// directory is known to have belonged to that topic.
 pub(crate) fn owner_allowing_corruption(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
     match owner(disk, dir, id) {
         Err(LogError::Malformed { path, reason }) => {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn other_topic_is_distinguished_from_corruption() {
+    fn different_topic_id_is_reported_as_other_topic_not_as_corruption() {
         let (id, other) = (Uuid::random(&mut SeededRng::new(1)), Uuid::random(&mut SeededRng::new(2)));
         assert_eq!(owner_of(partition_metadata_text(other).as_bytes(), id).unwrap(), Owner::OtherTopic(other));
         assert_eq!(owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(), Owner::Unassigned);

@@ -50,40 +50,43 @@ pub use replay::{STALE_WAL_FILE, WalReplayStats, replay};
 /// files.
 pub const WRITE_AHEAD_FILE: &str = "thalweg.wal";
 
-/// Size of an area in bytes. After a crash, at most two areas must be replayed.
+/// Size in bytes of each of the write-ahead file's two areas, which are written alternately. After a crash, at most
+/// both areas must be replayed.
 pub const AREA_BYTES: u64 = 64 << 20;
 /// Alignment of blocks and control slots, so that no page with durable data is rewritten.
 const ALIGN: u64 = 4_096;
 /// Position of the first area.
 const FIRST_AREA_POSITION: u64 = 2 * ALIGN;
-/// Step size in which the file is extended with zeros ahead of the blocks. A write that does not change the file's
-/// length needs no journal commit.
+/// The file is extended with zeros in steps of this many bytes, ahead of the blocks being written. Most writes then
+/// leave the file length unchanged, so syncing them needs no file system journal commit.
 const GROW_BYTES: u64 = 1 << 20;
-/// Source of padding bytes, so that a round's buffer is only as large as its block.
+/// Zeros used to pad writes. Keeping them in a static means that a commit's buffer does not have to include the
+/// padding.
 static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 /// Bytes of each area reserved for truncation records.
 const RESERVE_BYTES: u64 = 16 * ALIGN;
-/// Maximum capacity of a round's buffer that is kept for reuse.
+/// The buffer used for a commit round is kept for the next round only if its capacity is at most this many bytes.
 const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of segments that are synced individually.
 const FILES_MAX: usize = 8;
 /// Number of consecutive rounds, each starting within [`BUSY_GAP`] of the previous one, after which a log directory
 /// counts as busy.
 const BUSY_ROUNDS: u32 = 16;
-/// Maximum gap between rounds in a busy log directory. Shorter than the commit interval for records that no request
-/// waits for.
+/// Maximum time between commit rounds for a log directory to count as busy. It is shorter than the interval at which
+/// `acks=1` records are committed, so such traffic alone does not make a directory busy.
 const BUSY_GAP: Duration = Duration::from_millis(8);
 
-/// The write-ahead file of a log directory. The committer appends rounds to it, and retiring can run concurrently.
+/// The write-ahead file of a log directory. The committer appends one block per commit round. Space can be reclaimed
+/// ("retired") concurrently by syncing the segments.
 #[derive(Debug)]
 pub struct WriteAheadLog {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     area_bytes: u64,
     inner: Mutex<Inner>,
-    /// Held while segments are synced, so that only one retirement runs at a time.
+    /// Held while the segments of an area are synced to free that area, so that only one thread frees space at a time.
     retire_lock: Mutex<()>,
-    /// Held while a round syncs, until any error is recorded.
+    /// Held by a commit round from the start of its syncs until any resulting error has been recorded.
     commit_lock: Mutex<()>,
     /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
     truncation_count: AtomicU64,
@@ -110,7 +113,7 @@ struct Inner {
 struct WalArea {
     index: u64,
     generation: u64,
-    /// Block count of the previous generation.
+    /// Number of blocks that were written to the other area before writing switched to this one.
     prev_block_count: u64,
     /// Number of blocks written so far.
     block_count: u64,
@@ -125,7 +128,7 @@ impl WalArea {
         Self { index, generation, prev_block_count: 0, block_count: 0, end: 0, segments: BTreeSet::new() }
     }
 
-    /// Returns the other area, initialized for the next generation.
+    /// Returns the initial state of the other area, which holds the next generation of blocks.
     fn next(&self) -> Self {
         Self { prev_block_count: self.block_count, ..Self::new(1 - self.index, self.generation + 1) }
     }
@@ -177,8 +180,8 @@ impl WriteAheadLog {
         }
     }
 
-    /// Locks the state. Poisoning is ignored, because the log directory's error blocks the use of anything that a
-    /// panicked thread left behind.
+    /// Locks the state. Mutex poisoning is ignored, because the log directory's recorded error prevents any use of
+    /// state that a panicking thread left inconsistent.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -217,8 +220,10 @@ impl WriteAheadLog {
         self.lock().failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Waits for the round in progress to report its result, and then runs [`WriteAheadLog::check`]. A thread that synced
-    /// concurrently with a round uses this to verify that its own sync can be trusted.
+    /// Waits until the commit round in progress has recorded its result, and then runs [`WriteAheadLog::check`].
+    ///
+    /// Call this after syncing a file concurrently with a commit round. The kernel may have reported a write error to
+    /// the round instead, so a successful sync can be trusted only if this check passes.
     ///
     /// # Errors
     ///
@@ -228,8 +233,8 @@ impl WriteAheadLog {
         self.check()
     }
 
-    /// Runs `sync`, the syncs of one round, unless a sync has already failed. Records its error. A concurrent failure
-    /// elsewhere also fails the round.
+    /// Runs `sync`, which performs the syncs of one commit round, and records any error that it returns. Does not run
+    /// `sync` if an earlier sync has failed. The round also fails if another thread records a failure while it runs.
     ///
     /// # Errors
     ///
@@ -252,8 +257,8 @@ impl WriteAheadLog {
         inner.commit_streak = (now, if now.since(last) <= BUSY_GAP { in_a_row.saturating_add(1) } else { 1 });
     }
 
-    /// Returns whether rounds are following each other closely. A mostly idle log directory gains little from this
-    /// file, and without it the segments alone hold all durable data.
+    /// Returns whether commit rounds are following each other closely. If they are not, small commits bypass the
+    /// write-ahead file: it would save little, and the segments then hold all durable data on their own.
     pub(crate) fn is_busy(&self) -> bool {
         self.lock().commit_streak.1 >= BUSY_ROUNDS
     }
@@ -264,8 +269,11 @@ impl WriteAheadLog {
         self.area_bytes / 4
     }
 
-    /// Makes the data of all `tickets` that have a key durable with one sync. Returns false if there is no space or a
-    /// log was truncated since a ticket was created, in which case the caller must sync the segments.
+    /// Writes the data of `tickets` to the write-ahead file and makes it durable with one sync. Tickets without a
+    /// write-ahead key are skipped.
+    ///
+    /// Returns false if the file has no space, or if a log was truncated after one of the tickets was created. The
+    /// caller must then sync the segments instead.
     ///
     /// # Errors
     ///
@@ -275,8 +283,8 @@ impl WriteAheadLog {
     }
 
     fn append_locked(&self, inner: &mut Inner, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
-        // A ticket from before a truncation may cover bytes that were removed or replaced, and replay must not restore
-        // those.
+        // Refuse pending syncs that were created before a truncation. They may cover bytes that have since been removed
+        // or overwritten, and crash recovery must not restore those bytes.
         if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_truncation_count != self.truncation_count()) {
             return Ok(false);
         }
@@ -348,7 +356,8 @@ impl WriteAheadLog {
         }
         let path = self.path();
         let file = self.disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
-        // The area size must be durable before any block is.
+        // Write the control record before the first block, because recovery needs the area size from it to find the
+        // blocks.
         inner.control.sequence += 1;
         let slot = inner.control.encode();
         for at in CONTROL_SLOT_POSITIONS {
@@ -360,10 +369,11 @@ impl WriteAheadLog {
         Ok(file)
     }
 
-    /// Records a truncation, so that nothing from `position` of the segment at `base` onward is replayed.
+    /// Records a truncation, so that crash recovery does not restore any data at or after `position` in the segment
+    /// with base offset `base`.
     ///
-    /// Call this both before and after the truncation: before, because new segments may reuse the old names, and after,
-    /// because a round may have read the bytes in between.
+    /// Call this both before and after truncating. The first call is needed because new segments may reuse the old file
+    /// names. The second is needed because a commit round may have copied the old bytes in the meantime.
     ///
     /// # Errors
     ///
@@ -388,7 +398,8 @@ impl WriteAheadLog {
         let mut buffer = inner.active.start_block(Vec::new());
         put_truncation(&mut buffer, key, base, position);
         if inner.active.end + self.block_bytes(buffer.len()) > self.area_bytes {
-            // Reached only if a burst of truncations fills the reserve.
+            // A burst of truncations has used up the space reserved for truncation records. Sync all segments and free
+            // both areas instead, so that nothing is left to replay.
             return self.retire_all(inner);
         }
         self.write_block(inner, &mut buffer)
@@ -399,19 +410,22 @@ impl WriteAheadLog {
         self.truncation_count.load(Ordering::Acquire)
     }
 
-    /// Returns whether the active area is full enough that retiring should start, so that rounds keep finding space.
+    /// Returns whether the active area is full enough that its segments should be synced to free it. Starting early
+    /// ensures that commit rounds do not run out of space.
     #[must_use]
     pub fn should_retire(&self) -> bool {
         self.lock().active.end >= self.area_bytes / 2
     }
 
-    /// Treats the area's segments as already synced. Used as a negative control.
+    /// Treats the area's segments as synced without syncing them. Used only by tests, to prove that they detect the
+    /// resulting data loss.
     #[cfg(test)]
     fn assume_segments_synced(&self) {
         self.lock().active.segments.clear();
     }
 
-    /// Returns whether the file holds no data that is unsynced in the segments.
+    /// Returns whether all data in the write-ahead file has also been synced in the segments, so that nothing would
+    /// need replaying.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let inner = self.lock();
@@ -441,7 +455,8 @@ impl WriteAheadLog {
         let synced = self.sync_segments(&segments).and_then(|()| self.wait_for_commit_and_check());
         self.run_unless_failed(|this, inner| {
             synced?;
-            // A truncation may have retired everything in the meantime.
+            // Check that the area is still being retired, because a truncation may have freed both areas while the
+            // segments were being synced.
             if inner.retiring_area.as_ref().is_some_and(|area| area.generation == generation) {
                 this.write_control(inner, generation + 1)?;
                 inner.retiring_area = None;
@@ -478,7 +493,8 @@ impl WriteAheadLog {
         Ok(())
     }
 
-    /// Syncs one segment. Rounds continue meanwhile, so the data that the area may have held is written back in slices.
+    /// Syncs one segment. Its unsynced data is first written to the device in slices, so that concurrent commit rounds
+    /// are not blocked behind one large write.
     fn sync_segment(&self, file: &dyn DiskFile) -> std::io::Result<()> {
         let len = file.len()?;
         write_back(file, len.saturating_sub(self.area_bytes), len)?;
@@ -491,8 +507,8 @@ impl WriteAheadLog {
         inner.control.sequence += 1;
         inner.control.first_live_generation = live_from;
         let slot = inner.control.encode();
-        // Write the slots one at a time, so that a power loss can tear only one. Afterward, the duplicate protects
-        // against a bit flip.
+        // Write the two copies of the control record one at a time, so that a power loss can damage only one. Once both
+        // are written, the second copy protects against a bit flip.
         for at in CONTROL_SLOT_POSITIONS {
             file.write_all_at(&[&slot], at).map_err(DiskError::context("write", &path))?;
             file.sync_data().map_err(DiskError::context("sync", &path))?;

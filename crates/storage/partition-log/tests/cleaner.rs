@@ -130,8 +130,8 @@ fn format_file(name: &str, bytes: &[u8]) -> Vec<String> {
     batches.collect()
 }
 
-/// Appends the records written between two compactions. They are all in the active segment, which compaction does not
-/// touch.
+/// Appends the records that Kafka wrote between two compactions, taken from `cleaned`. They were all in Kafka's active
+/// segment, so the second compaction left them unchanged.
 fn append_new(log: &mut Log, cleaned: &Files) {
     log.roll().expect("the in-memory disk should not fail");
     let end = log.log_end();
@@ -198,7 +198,8 @@ fn compaction_output_matches_kafka() {
             let uncleanable = Offset(parse_step_param(step, "uncleanable"));
             let has_new_records = stage > 0 && !step.ends_with("nothing");
             stage += 1;
-            // Records that were appended after the previous compaction and removed by this one cannot be reconstructed.
+            // Skip this step if Kafka's compaction covered records appended since the previous one. The recording lacks
+            // the records that it removed, so the input cannot be rebuilt.
             if has_new_records && log.log_end() != uncleanable {
                 continue;
             }
@@ -313,10 +314,10 @@ fn read_all(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
     found
 }
 
-/// As in Kafka 4.4.0, only dirty records trigger a compaction, so a tombstone that no other record follows stays
-/// indefinitely.
+/// As in Kafka 4.4.0, only dirty records trigger a compaction. If nothing is appended after a tombstone has been
+/// compacted once, the tombstone is never removed.
 #[test]
-fn tombstone_stays_until_log_is_dirty_again() {
+fn expired_tombstone_is_removed_only_after_new_records_trigger_compaction() {
     let (disk, mut log, _) = sample_log(1);
     let mut deletion = BatchBuilder::new(BatchOptions::default());
     deletion.append(&NewRecord { timestamp: Timestamp(60), key: Some(b"a"), ..NewRecord::default() });
@@ -338,7 +339,7 @@ fn filler_batch() -> Vec<u8> {
 }
 
 #[test]
-fn i15_power_loss_during_compaction_loses_no_latest_value() {
+fn power_loss_during_compaction_preserves_latest_value_of_each_key() {
     let mut power_losses = 0;
     for seed in 0..6 {
         for operations in 0.. {

@@ -223,7 +223,7 @@ fn kafka_log_dir_is_loaded() {
 }
 
 #[test]
-fn clean_start_scans_nothing_and_matches_kafka() {
+fn clean_start_of_kafka_log_dir_returns_same_data_without_recovery_scan() {
     let known = expected();
     let (disk, state) = data();
     for topic in TOPICS {
@@ -235,7 +235,7 @@ fn clean_start_scans_nothing_and_matches_kafka() {
 }
 
 #[test]
-fn unclean_start_matches_kafka() {
+fn recovery_of_kafka_log_dir_returns_same_data_as_kafka() {
     let known = expected();
     let (disk, state) = data();
     for topic in TOPICS {
@@ -265,8 +265,8 @@ fn producer_snapshots_match_kafka_dump() {
 #[test]
 fn replayed_producer_state_matches_last_kafka_snapshot() {
     let dumped = dumped_producers();
-    // The other topics have producers that expired while Kafka ran (their records date from 2023), or batches that were
-    // compacted away.
+    // Only these topics can be compared. The remaining test topics have producers that expired while Kafka ran (their
+    // records date from 2023), or batches that compaction removed.
     for topic in ["rolled", "trimmed", "txn"] {
         let (disk, state) = data();
         let known = &dumped[&(topic.to_owned(), state.recovery_points.0[&types::TopicPartition::new(topic, 0)].0)];
@@ -287,7 +287,8 @@ fn replayed_producer_state_matches_last_kafka_snapshot() {
 
 #[test]
 fn rebuilt_indexes_are_byte_identical_to_kafka() {
-    // The other topics' segments were continued after a restart or written by the cleaner.
+    // Only these topics can be compared. In the remaining test topics, Kafka appended to segments after a restart or
+    // rewrote them by compaction.
     for topic in ["codecs", "rolled", "trimmed", "txn"] {
         for clean in [true, false] {
             let (disk, state) = data();
@@ -302,12 +303,13 @@ fn rebuilt_indexes_are_byte_identical_to_kafka() {
             assert!(kafkas.len() >= 2 && kafkas.values().any(|bytes| !bytes.is_empty()));
             let (mut log, recovery) = open(&disk, &state, topic, clean);
             assert_eq!(recovery.rebuilt_segments, log.segment_count());
-            // Roll to write the files that Kafka leaves at shutdown; without a change, closing would write nothing.
+            // Roll the log so that it writes the same index entries that Kafka writes at shutdown. Closing an
+            // unmodified log would write nothing.
             log.roll().unwrap();
             log.close().unwrap();
             for (name, bytes) in kafkas {
-                // After a clean shutdown, the removed file was the only sign of aborted transactions, so it is not
-                // rebuilt.
+                // A removed `.txnindex` is rebuilt only after an unclean shutdown. After a clean shutdown, a missing
+                // file is taken to mean that the segment has no aborted transactions.
                 if !name.ends_with("txnindex") || !clean {
                     let ours = disk.read(&dir(topic).join(&name)).unwrap();
                     assert_eq!(ours.as_ref(), Some(&bytes), "{topic} {name} clean={clean}");
@@ -318,7 +320,7 @@ fn rebuilt_indexes_are_byte_identical_to_kafka() {
 }
 
 #[test]
-fn aborted_transactions_are_found() {
+fn aborted_transactions_match_kafka_dump() {
     let dumped = fs::read_to_string(golden_dir().join("dumped.txt")).unwrap();
     let lines: Vec<&str> = dumped.lines().filter(|line| line.contains(".txnindex ")).collect();
     for clean in [true, false] {

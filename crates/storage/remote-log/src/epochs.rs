@@ -1,4 +1,5 @@
-//! Leader epoch history, which distinguishes a log's records from those of a deposed leader.
+//! The leader epoch history of a log. It is used to tell the log's records apart from divergent records that a former
+//! leader uploaded.
 
 use crate::RemoteSegment;
 use types::{LeaderEpoch, Offset};
@@ -26,8 +27,8 @@ impl LeaderEpochHistory {
         self.0.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
     }
 
-    /// Returns the epochs of the records from `first` to `last` in the form used by segment metadata, where the first
-    /// epoch starts at `first`.
+    /// Returns the leader epochs of the records from `first` to `last`, each with its start offset. As in remote
+    /// segment metadata, the start offset of the first epoch is set to `first`.
     #[must_use]
     pub fn epochs_between(&self, first: Offset, last: Offset) -> Vec<(LeaderEpoch, Offset)> {
         let mut found: Vec<(LeaderEpoch, Offset)> =
@@ -36,7 +37,8 @@ impl LeaderEpochHistory {
         found
     }
 
-    /// Returns whether a remote segment's epochs match this history, as far back as the history goes.
+    /// Returns whether a remote segment's leader epochs match this history. Records older than the first entry of the
+    /// history are not compared.
     #[must_use]
     pub fn has(&self, segment: &RemoteSegment) -> bool {
         let Some((_, known_from)) = self.0.first() else { return false };

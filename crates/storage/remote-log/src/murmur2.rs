@@ -1,5 +1,5 @@
-//! `MurmurHash2` (Austin Appleby, 2008) with Kafka's seed, for four-byte inputs. Assigns partitions to the partitions
-//! of `__remote_log_metadata`.
+//! `MurmurHash2` (Austin Appleby, 2008) with Kafka's seed, for four-byte inputs. It is used to choose which partition
+//! of `__remote_log_metadata` stores the metadata of a given topic partition.
 
 const SEED: u32 = 0x9747_b28c;
 const MULTIPLIER: u32 = 0x5bd1_e995;

@@ -1,15 +1,18 @@
-//! Detects orphaned objects in the object store.
+//! Detects orphaned objects: objects that remain in the object store although the metadata says that their segment was
+//! deleted.
 //!
 //! A remote segment is recorded in the metadata before its first object is written, and its deletion is recorded after
-//! its last object is deleted. An object can still outlive that record: a slow leader may keep uploading after another
-//! has abandoned the segment, or the store may keep an object that it reported as deleted. Only such objects count as
-//! orphans. An object that the metadata never mentioned may belong to another cluster and is left alone.
+//! its last object is deleted. An object can still exist after that, for two reasons. A slow former leader may keep
+//! uploading a segment that the new leader has abandoned, or the store may keep an object that it reported as deleted.
+//!
+//! An object that the metadata never mentioned is not an orphan. It may belong to another cluster and is left alone.
 
 use crate::{Event, SegmentState, TopicIdPartition};
 use std::collections::BTreeSet;
 use types::Uuid;
 
-/// All remote segments that the metadata mentions. A segment that moved to a restored topic keeps its ID.
+/// Tracks every remote segment that the metadata has mentioned, in order to recognize objects of deleted segments. A
+/// segment that moves to a restored topic keeps its ID.
 #[derive(Clone, Debug, Default)]
 pub struct OrphanDetector {
     live_segments: BTreeSet<(Uuid, Uuid, i32)>,

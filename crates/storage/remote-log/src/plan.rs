@@ -9,8 +9,8 @@ use crate::{LeaderEpochHistory, RemoteLog, RemoteSegment, SegmentState};
 use std::collections::BTreeSet;
 use types::{NodeId, Offset, Timestamp, Uuid};
 
-/// Time in milliseconds for which another node's upload may still be in progress. Deleting it earlier would lose no
-/// data, but would leave objects that no metadata record refers to.
+/// How long, in milliseconds, another node's unfinished upload is assumed to be still in progress. Deleting the segment
+/// sooner would lose no data, but the node might keep writing objects that no metadata record refers to.
 const UPLOAD_ABANDON_TIMEOUT_MS: i64 = 600_000;
 
 /// A topic's retention and upload settings.
@@ -58,7 +58,7 @@ pub struct LocalLog {
     pub epoch_history: LeaderEpochHistory,
 }
 
-/// The actions to take, in field order.
+/// The tiered storage actions to take next. They must be performed in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The new log start offset, which is above the current one if retention has expired records.
@@ -69,7 +69,8 @@ pub struct Plan {
     pub segment_to_upload: Option<LocalSegment>,
 }
 
-/// Plans the next actions for a partition that node `me` leads and that has no upload in progress.
+/// Plans the next tiered storage actions for a partition. Node `me` must be the partition's leader and must have no
+/// upload in progress for it.
 #[must_use]
 pub fn plan(now: Timestamp, me: NodeId, policy: &TieringPolicy, local: &LocalLog, remote: &RemoteLog) -> Plan {
     let cover = remote.covering_segments(local.log_start, &local.epoch_history);
@@ -101,7 +102,8 @@ fn log_start_after_retention(
     });
     let mut start = local.log_start;
     for (end, bytes, newest) in below.chain(local_segments) {
-        // As for local retention, the size limit deletes only segments that fit entirely in the excess.
+        // As with local retention, `retention.bytes` deletes a segment only if the log exceeds the limit by at least
+        // the segment's size.
         let is_surplus = surplus > 0 && surplus >= bytes;
         let is_old = policy.retention_ms >= 0 && now.millis_since(newest) > policy.retention_ms;
         if !is_surplus && !is_old {

@@ -39,7 +39,7 @@ pub enum Event {
         id: Uuid,
         /// The broker that reported the change.
         broker: NodeId,
-        /// The event time, by that broker's clock.
+        /// The time of the event, according to the clock of the broker that reported it.
         event_time: Timestamp,
         /// Custom metadata from the plugin that uploaded the segment.
         custom_metadata: Option<Box<[u8]>>,
@@ -50,7 +50,7 @@ pub enum Event {
     Deleted {
         /// The broker that reported the deletion.
         broker: NodeId,
-        /// The event time, by that broker's clock.
+        /// The time of the event, according to the clock of the broker that reported it.
         event_time: Timestamp,
         /// Progress of deleting the partition's remote segments.
         state: DeletionState,

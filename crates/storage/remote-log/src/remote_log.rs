@@ -45,7 +45,7 @@ impl RemoteLog {
                     segment.custom_metadata = custom_metadata.or_else(|| segment.custom_metadata.take());
                 }
             }
-            // The first mark wins, because a new leader may repeat it.
+            // Keep the time of the first `Marked` event, because a new leader may report the same deletion again.
             Event::Deleted { event_time, state: DeletionState::Marked, .. } => {
                 self.deleted = self.deleted.or(Some(event_time))
             }
@@ -54,9 +54,11 @@ impl RemoteLog {
         }
     }
 
-    /// Returns the highest end offset of an uploaded segment whose deletion is recorded, or 0.
+    /// Returns the highest end offset among the fully uploaded segments whose deletion is recorded in the metadata, or
+    /// 0 if there are none.
     ///
-    /// Only this is evidence that records are gone. A segment that is merely not listed may still be in the store.
+    /// Only a recorded deletion proves that records are gone. A segment that is simply absent from the metadata may
+    /// still be in the object store.
     #[must_use]
     pub fn deleted_end(&self) -> Offset {
         self.deleted_end
@@ -68,8 +70,8 @@ impl RemoteLog {
         self.by_first_offset.is_empty()
     }
 
-    /// Returns when the deletion of the partition's topic was noticed. Its remote segments are retained for a while
-    /// afterward.
+    /// Returns the time at which a broker noticed that the partition's topic had been deleted, or `None` if it has not
+    /// been. The remote segments are retained for a while after that time.
     #[must_use]
     pub fn deleted(&self) -> Option<Timestamp> {
         self.deleted
@@ -94,8 +96,8 @@ impl RemoteLog {
         self.segments().filter(|segment| segment.state == SegmentState::CopyFinished && epoch_history.has(segment))
     }
 
-    /// Returns the fully uploaded segment with the highest last offset in the latest leader epoch. A lost local log
-    /// ended there or later.
+    /// Returns the fully uploaded segment with the highest last offset in the latest leader epoch. If the local log has
+    /// been lost, it must have reached at least the end of this segment.
     #[must_use]
     pub fn latest_segment(&self) -> Option<&RemoteSegment> {
         let finished = self.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
@@ -118,8 +120,8 @@ impl RemoteLog {
         holding.max_by_key(|segment| segment.last_offset)
     }
 
-    /// Returns the segments that cover the log contiguously from `from`, at each step choosing the one that extends
-    /// furthest. All nodes make the same choice.
+    /// Returns a sequence of remote segments that covers the log without gaps, starting at `from`. Where segments
+    /// overlap, the one that extends furthest is chosen. The choice is deterministic, so all nodes get the same result.
     #[must_use]
     pub fn covering_segments<'a>(
         &'a self,
@@ -151,8 +153,8 @@ impl RemoteLog {
         self.covering_segments(from, epoch_history).last().map_or(from, |last| last.end())
     }
 
-    /// Returns the lowest offset, not below `from`, from which remote storage holds everything before `to`. Returns
-    /// `to` if it lacks the record just before `to`.
+    /// Returns the start of the gap-free range of offsets in remote storage that ends just before `to`. The result is
+    /// never below `from`. Returns `to` if remote storage does not hold the record at `to - 1`.
     #[must_use]
     pub fn contiguous_start(&self, from: Offset, to: Offset, epoch_history: &LeaderEpochHistory) -> Offset {
         let mut start = from;
@@ -161,7 +163,8 @@ impl RemoteLog {
             if end >= to {
                 return start;
             }
-            // Skip the gap. The next segment starts above `end`, since the earlier ones extend no further.
+            // Remote storage has a gap at `end`, so continue at the next segment. That segment starts above `end`,
+            // because no earlier segment extends past `end`.
             let next =
                 self.readable_segments(epoch_history).map(|segment| segment.first_offset).find(|first| *first > end);
             start = next.unwrap_or(to);

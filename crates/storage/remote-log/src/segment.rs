@@ -6,7 +6,7 @@ use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum SegmentState {
-    /// The objects are being uploaded, or were when the node crashed.
+    /// The segment's objects are being uploaded, or the uploading node crashed before it finished.
     CopyStarted = 0,
     /// All objects are in the object store.
     CopyFinished = 1,
@@ -38,7 +38,7 @@ pub struct RemoteSegment {
     pub broker: NodeId,
     /// The largest record timestamp.
     pub max_timestamp: Timestamp,
-    /// Time of the last state change, by that broker's clock.
+    /// The time of the last state change, according to the clock of the broker that made the change.
     pub updated_at: Timestamp,
     /// The leader epochs of the segment's records. The first starts at the segment's first offset.
     pub epochs: Vec<(LeaderEpoch, Offset)>,

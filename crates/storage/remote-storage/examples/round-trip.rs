@@ -14,7 +14,7 @@ use std::sync::Arc;
 use thalweg_remote_storage::{Reader, RemoteSegmentRef, Source, Store, StoreSettings};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// Enough batches to need a multipart upload.
+/// Number of batches in the test segment, chosen so that the segment needs a multipart upload.
 const BATCHES: i64 = 12_000;
 const VALUE_BYTES: usize = 1_000;
 

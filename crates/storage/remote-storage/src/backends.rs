@@ -34,7 +34,7 @@ pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn Objec
 fn open_local_dir(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     std::fs::create_dir_all(path).map_err(|error| format!("failed to create directory {}: {error}", path.display()))?;
     let dir = LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?;
-    // Local segments are removed once they are uploaded, so the upload must be durable.
+    // Enable fsync, because local segments are deleted after their upload and the uploaded copy must survive a crash.
     Ok(Arc::new(dir.with_fsync(true).with_automatic_cleanup(true)))
 }
 
@@ -42,7 +42,8 @@ fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, Con
     let Backend::S3 { bucket, region, endpoint, path_style, key, token } = backend else {
         unreachable!("called only for the S3 backend");
     };
-    // Default credential sources: the environment, a web identity token file, the container or the instance.
+    // Without an explicit key, credentials come from environment variables, a web identity token file, or the container
+    // or instance metadata service.
     let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
         .with_virtual_hosted_style_request(!path_style)
@@ -53,7 +54,8 @@ fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, Con
         builder = builder.with_region(region);
     }
     if let Some(endpoint) = endpoint {
-        // As in the plugin, prepend the bucket to the host unless path-style access is enabled.
+        // As Aiven's tiered storage plugin does, prepend the bucket name to the host unless path-style access is
+        // enabled.
         let endpoint = match endpoint.split_once("://") {
             Some((scheme, host)) if !path_style => format!("{scheme}://{bucket}.{host}"),
             _ => endpoint.clone(),
@@ -97,7 +99,8 @@ fn open_gcs(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore
         unreachable!("called only for the Google backend");
     };
     let mut builder = match credentials {
-        // Default credential sources: the environment, the file written by Google's tools, or the instance.
+        // Use Application Default Credentials, which come from the environment, the credentials file that `gcloud`
+        // writes, or the instance metadata service.
         GoogleCredentials::ApplicationDefault => GoogleCloudStorageBuilder::from_env(),
         GoogleCredentials::Json(text) => gcs_builder_from_json(&text.0)?,
         GoogleCredentials::File(path) => {

@@ -26,15 +26,16 @@ impl BufferPool {
     /// Returns a buffer of `len` bytes, which may contain stale data.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
         let mut spare = self.0.lock();
-        // Accept a larger buffer: a segment's last chunk is shorter, and a new buffer for it would displace a full-size
-        // one from the pool.
+        // Reuse a spare buffer even if it is larger than needed. A segment's last chunk is shorter than the other
+        // chunks, and allocating a buffer for it would push a full-size buffer out of the pool.
         let fits = spare.iter().position(|buffer| len >= MIN_POOLED_BYTES && buffer.capacity() >= len);
         let Some(mut buffer) = fits.map(|at| spare.remove(at)) else { return vec![0; len] };
         buffer.resize(len, 0);
         buffer
     }
 
-    /// Converts a filled buffer to shared bytes. A large buffer returns to the pool when they are dropped.
+    /// Converts a filled buffer to `Bytes`. If the buffer is large, it returns to the pool when the last reference to
+    /// the `Bytes` is dropped.
     pub(crate) fn share(self: &Arc<Self>, bytes: Vec<u8>) -> Bytes {
         if bytes.len() < MIN_POOLED_BYTES {
             return Bytes::from(bytes);
@@ -52,7 +53,7 @@ impl AsRef<[u8]> for PooledBuffer {
 impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let mut spare = self.pool.0.lock();
-        // Drop the oldest buffer, whose size may never be requested again.
+        // If the pool is full, drop the oldest buffer, because a buffer of its size may never be needed again.
         if spare.len() == MAX_SPARE_BUFFERS {
             spare.remove(0);
         }

@@ -1,16 +1,18 @@
 //! A cache bounded by size in bytes. The first caller loads a value, and concurrent callers wait for that load.
 //!
-//! Consumers read sequentially, so the most recently used value is often the least needed. Readers therefore report
-//! when they are done with a value, and such values are evicted first. A prefetched value never displaces one that is
-//! being read; otherwise concurrent readers would evict each other's chunks and fetch each many times.
+//! Plain LRU eviction fits poorly, because consumers read sequentially and rarely need the chunk that they have just
+//! finished. Readers therefore report when they are done with a value, and such values are evicted first.
+//!
+//! A prefetched value never displaces one that is being read. Otherwise, concurrent readers would evict each other's
+//! chunks and download each chunk many times.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// Number of lookups of other keys after which a value counts as abandoned. A fetch does about four lookups per
-/// partition.
+/// A cached value counts as abandoned if this many cache lookups have happened since it was last used. For scale, one
+/// fetch does about four lookups per partition.
 const STALE_AFTER_LOOKUPS: u64 = 512;
 
 /// A cache of recently used values.
@@ -40,7 +42,7 @@ struct CacheEntry<V> {
 pub(crate) enum EvictionPriority {
     /// The last reader is done with the value.
     Consumed,
-    /// The last reader has reached the end of the value, but may go back a little.
+    /// The most recent reader has reached the end of the value, but its next fetch may read the last part again.
     ReadToEnd,
     /// The value was prefetched and may be read soon.
     Prefetched,
@@ -53,10 +55,11 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         Self { bytes_max, state: Mutex::new(State { entries: BTreeMap::new(), bytes: 0, lookup_count: 0 }) }
     }
 
-    /// Returns the cell for a value of size `bytes`, which is empty if the value must be loaded.
+    /// Returns the cell that holds the value for `key`. The cell is empty if the value still has to be loaded. `bytes`
+    /// is the value's size.
     ///
-    /// Makes room by evicting abandoned values first and then the least needed. The new value is kept until the next
-    /// one is requested, even if it is larger than the cache.
+    /// To make room, evicts abandoned values first and then values in order of `EvictionPriority`. A value larger than
+    /// the whole cache is still kept until the next value is requested.
     pub(crate) fn get_or_insert(&self, key: &K, bytes: usize) -> Arc<OnceCell<V>> {
         let mut state = self.state.lock();
         state.lookup_count += 1;
@@ -72,7 +75,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         state.insert(key, bytes, EvictionPriority::InUse)
     }
 
-    /// Returns a cell for a value to prefetch, or `None` if it is already cached or values in use leave no room.
+    /// Reserves a cell for a value that is about to be prefetched. Returns `None` if the value is already cached, or if
+    /// it would fit only by evicting values that are being read.
     pub(crate) fn reserve_for_prefetch(&self, key: &K, bytes: usize) -> Option<Arc<OnceCell<V>>> {
         let mut state = self.state.lock();
         let (budget, now) = (self.bytes_max.checked_sub(bytes)?, state.lookup_count);
@@ -92,8 +96,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         }
     }
 
-    /// Evicts consumed values, which are kept for other readers only while the cache, plus `bytes`, is at most one
-    /// third full.
+    /// Evicts values that their readers have finished with, until the cache size plus `bytes` is at most one third of
+    /// the capacity. Below that level, such values are kept in case other readers need them.
     fn evict_consumed(&self, state: &mut State<K, V>, bytes: usize) {
         state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.priority == EvictionPriority::Consumed);
     }
@@ -134,7 +138,7 @@ mod tests {
     use super::{Cache, EvictionPriority};
 
     #[test]
-    fn oldest_values_are_evicted_first_within_size_limit() {
+    fn full_cache_evicts_least_recently_used_values_first() {
         let cache: Cache<u8, u8> = Cache::new(100);
         for key in 0..4 {
             cache.get_or_insert(&key, 25).set(key).unwrap();
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn one_reader_uses_a_third_of_cache_and_many_do_not_thrash() {
+    fn interleaved_readers_load_each_chunk_about_once_within_cache_limit() {
         assert_eq!(simulate_readers(1), (1.0, 40));
         assert_eq!(simulate_readers(4), (1.0, 120));
         let (loads, bytes) = simulate_readers(10);

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 /// Alignment of the position, length and buffer address of a direct read. Few disks have larger blocks.
 const BLOCK_BYTES: usize = 4096;
-/// Maximum size of one direct read. A log sync on the same disk waits for earlier reads, so larger reads would delay
-/// producers for little gain.
+/// Maximum size of one direct read. A log sync on the same disk has to wait for reads that were issued before it, so
+/// larger reads would delay producers while barely improving throughput.
 const SLICE_BYTES: usize = 256 << 10;
 
 /// Reads `len` bytes at `position`, blocking on the disk.
@@ -23,7 +23,8 @@ const SLICE_BYTES: usize = 256 << 10;
 ///
 /// Fails on an I/O error, or with `UnexpectedEof` if the file ends before the last byte.
 pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>) -> io::Result<Bytes> {
-    // Fall back to the page cache if the file system rejects the flag or a disk with larger blocks rejects the read.
+    // Try a direct read for large ranges. Fall back to a normal read if the file system does not support `O_DIRECT`, or
+    // if the disk's blocks are larger than `BLOCK_BYTES` and it rejects the read.
     if len >= MIN_POOLED_BYTES && fcntl_setfl(file, OFlags::DIRECT).is_ok() {
         match read_blocks(file, position, len, buffers) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => fcntl_setfl(file, OFlags::empty())?,

@@ -29,8 +29,8 @@ pub struct StoreFaults {
     pub slow_percent: u64,
     /// Maximum delay of a slow request, in milliseconds.
     pub max_delay_ms: u64,
-    /// Percentage of writes that are acknowledged but not stored. No node can tolerate this; it is only for negative
-    /// controls.
+    /// Percentage of writes that are acknowledged but not stored. A node cannot tolerate this fault, so it is used only
+    /// to prove that tests detect the resulting data loss.
     pub lost_write_percent: u64,
 }
 

@@ -48,8 +48,9 @@ impl HttpService for Service {
         let (head, body) = response
             .map_err(|error| match error {
                 network::HttpError::Connect(_) => HttpError::new(HttpErrorKind::Connect, error),
-                // The server may close a pooled connection while a request is sent. All requests made here are
-                // idempotent, and this error kind makes `object_store` retry them.
+                // The server may close a pooled connection while a request is being sent. Report the error as
+                // `HttpErrorKind::Request` so that `object_store` retries it. Retrying is safe, because all requests
+                // made here are idempotent.
                 _ => HttpError::new(HttpErrorKind::Request, error),
             })?
             .into_parts();

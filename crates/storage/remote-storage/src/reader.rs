@@ -1,7 +1,7 @@
 //! Reads remote segments: batches by offset, records by timestamp, and aborted transactions.
 //!
-//! Chunks and indexes are read through a bounded cache, and the following chunks are prefetched during a read. A load
-//! continues after its reader is gone, so the client's next fetch finds the data cached.
+//! Chunks and indexes are read through a bounded cache, and each read prefetches the chunks that follow. A download
+//! continues even if the fetch that started it has ended, so the client's next fetch finds the data cached.
 
 use crate::cache::{Cache, EvictionPriority};
 use crate::store::{RemoteStorageError, Store};
@@ -190,8 +190,9 @@ impl Reader {
         }
     }
 
-    /// Marks the chunks of the reader's previous fetch as consumed. Keeps those of this fetch unless the segment ends,
-    /// because the next fetch may start with a batch that is partial here.
+    /// Marks the chunks before the range `read` as consumed, so that the cache evicts them first. The chunks of `read`
+    /// itself are kept unless the segment ends there, because the last batch may be cut off and the next fetch will
+    /// read it again.
     fn mark_consumed(&self, copied: &RemoteSegmentRef, manifest: &Manifest, read: Range<u64>) {
         let chunks = &manifest.chunks;
         let first = chunks.chunk_at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
@@ -213,8 +214,8 @@ impl Reader {
         self.append(copied, manifest, position, len, &mut records).await.map(|()| records)
     }
 
-    /// Appends to `records` what [`Reader::bytes`] would return. After an error, `records` holds the bytes before the
-    /// failed chunk.
+    /// Reads the same bytes as [`Reader::bytes`] and appends them to `records`. If a chunk cannot be read, `records`
+    /// still holds the bytes before that chunk.
     async fn append(
         &self,
         copied: &RemoteSegmentRef,
@@ -231,7 +232,8 @@ impl Reader {
             let chunk = self.chunk(copied, manifest, at).await?;
             let to = end.min(part.end);
             let range = (from - part.start) as usize..(to - part.start) as usize;
-            // A slice keeps its whole chunk in memory for as long as the client takes to read it, so copy small ones.
+            // Copy a range that covers at most half of the chunk instead of referencing it. A reference would keep the
+            // whole chunk in memory until the client has read the response.
             let is_large = range.len() * 2 > chunk.len();
             parts.push(if is_large { chunk.slice(range) } else { Bytes::copy_from_slice(&chunk[range]) });
             if to == part.end {
@@ -263,7 +265,8 @@ impl Reader {
         Ok(Some(header))
     }
 
-    /// Returns a position from which a scan finds the record at `offset`.
+    /// Returns the position in the segment file at which to start scanning for the record at `offset`, according to the
+    /// offset index.
     async fn indexed_position_for_offset(
         &self,
         copied: &RemoteSegmentRef,
@@ -351,8 +354,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// Adds to `found` the aborted transactions with markers in this segment that overlap the offsets from `from` to
-    /// `upper` (exclusive). Returns true if later segments cannot contain any more.
+    /// Adds to `found` each aborted transaction whose marker is in this segment and whose offsets overlap the range
+    /// from `from` to `upper` (exclusive). Returns true if no later segment can contain another such transaction.
     ///
     /// # Errors
     ///

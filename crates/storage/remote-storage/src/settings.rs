@@ -4,13 +4,13 @@
 use std::path::PathBuf;
 use types::ConfigError;
 
-/// Default `chunk.size`, as recommended by the plugin's documentation.
+/// Default `chunk.size`, as recommended by the documentation of Aiven's tiered storage plugin.
 const CHUNK_BYTES: u64 = 4 << 20;
 /// Default `fetch.chunk.cache.size`.
 const CACHE_BYTES: usize = 48 << 20;
 /// Default `fetch.chunk.cache.prefetch.max.size`.
 const DEFAULT_READ_AHEAD_BYTES: u64 = 8 << 20;
-/// Default and minimum part size of a multipart upload. S3 accepts a part below the minimum only as the last one.
+/// Default part size of a multipart upload. S3 enforces a minimum size for every part except the last.
 const DEFAULT_PART_BYTES: u64 = 8 << 20;
 const MIN_PART_BYTES: u64 = 5 << 20;
 
@@ -61,7 +61,8 @@ pub enum Backend {
 /// Source of the credentials for Google Cloud Storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GoogleCredentials {
-    /// The default sources: the environment, the file written by Google's tools, or the instance.
+    /// Application Default Credentials, which come from the environment, the credentials file that `gcloud` writes, or
+    /// the instance metadata service.
     ApplicationDefault,
     /// A service account key, or a JSON object with an `access_token`.
     Json(Secret),
@@ -139,8 +140,8 @@ impl StoreSettings {
         }
     }
 
-    /// Parses the configuration. `value` looks up a config by its name without the prefix used in the node's
-    /// configuration file.
+    /// Parses the object store configuration. `value` looks up a config by name. The names passed to it omit the prefix
+    /// that they have in the node's configuration file.
     ///
     /// # Errors
     ///
@@ -164,7 +165,8 @@ impl StoreSettings {
             },
         };
         let cache_bytes = match value("fetch.chunk.cache.size").as_deref() {
-            // An unbounded cache would use memory that the node needs, so -1 selects the default.
+            // A size of -1 requests an unbounded cache. Use the default size instead, because an unbounded cache would
+            // take memory that the node needs.
             Some("-1") | None => CACHE_BYTES,
             Some(text) => {
                 text.parse().map_err(|_| format!("fetch.chunk.cache.size={text} is not a number of bytes"))?
@@ -297,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn plugin_configs_are_parsed() {
+    fn aiven_plugin_config_names_are_accepted() {
         let s3 = read(
             "storage.backend.class=io.aiven.kafka.tieredstorage.storage.s3.S3Storage storage.s3.bucket.name=b chunk.size=4194304 \
              storage.s3.region=eu-north-1 storage.s3.path.style.access.enabled=true key.prefix=tiers/ storage.aws.access.key.id=id \

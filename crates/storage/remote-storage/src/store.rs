@@ -192,8 +192,8 @@ impl Store {
         })
     }
 
-    /// Returns `err`, with a warning if the multipart upload could not be aborted, because its parts are billed until
-    /// they are removed.
+    /// Returns `err` after logging a warning if the multipart upload could not be aborted. The warning matters because
+    /// the provider bills for the uploaded parts until they are removed.
     fn warn_if_abort_failed(&self, aborted: object_store::Result<()>, err: RemoteStorageError) -> RemoteStorageError {
         if let Err(error) = aborted {
             tracing::warn!(%error, "failed to abort an upload; its parts remain in the store (a bucket lifecycle rule can remove them)");
@@ -254,7 +254,8 @@ impl Store {
         let read = async {
             let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
             let found = self.objects.get_opts(&path(&key)?, options).await?;
-            // Check before allocating a buffer, because a corrupt manifest can specify any length.
+            // Check that the store returned the requested range before allocating a buffer, because a corrupt manifest
+            // can specify an arbitrarily large length.
             if found.range != range {
                 let source =
                     ObjectDecodeError::Chunk(format!("received byte range {:?}, requested {range:?}", found.range));
@@ -294,13 +295,14 @@ impl Store {
         Ok(())
     }
 
-    /// Removes the staging files that a killed node left in a directory backend. `object_store` renames a file only
-    /// when it is complete, and does not list it before then.
+    /// Removes the temporary upload files that a killed node left in a directory backend. `object_store` writes each
+    /// object to such a file and renames it when it is complete. Unfinished files are not listed as objects, so they
+    /// must be removed separately.
     fn remove_staging_files(&self, tp: &TopicIdPartition, segment: &RemoteSegment) -> Result<(), RemoteStorageError> {
         let Backend::FileSystem(root) = &self.settings.backend else { return Ok(()) };
         let stem = root.join(object_key(&self.settings.prefix, tp, segment, ""));
         let (Some(dir), Some(name)) = (stem.parent(), stem.file_name()) else { return Ok(()) };
-        // The directory is removed together with its last object.
+        // A missing directory is not an error, because it is removed when its last object is deleted.
         let Ok(entries) = std::fs::read_dir(dir) else { return Ok(()) };
         let is_staged = |found: &std::ffi::OsStr| {
             found.as_encoded_bytes().starts_with(name.as_encoded_bytes()) && found.as_encoded_bytes().contains(&b'#')
@@ -388,7 +390,8 @@ fn read_exact_at(file: &dyn Source, position: u64, len: usize) -> Result<Vec<u8>
     Ok(bytes)
 }
 
-/// Returns whether the segment's first batch is compressed. The plugin assumes the same for the whole segment.
+/// Returns whether the segment's first batch is compressed. Like Aiven's tiered storage plugin, the caller assumes that
+/// the result applies to the whole segment.
 fn is_compressed(file: &dyn Source) -> Result<bool, RemoteStorageError> {
     let head = read_exact_at(file, 0, record::BATCH_OVERHEAD)?;
     let header = BatchHeader::parse(&head).map_err(|error| RemoteStorageError::Disk(error.to_string()))?;

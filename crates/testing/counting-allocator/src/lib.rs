@@ -49,18 +49,20 @@ unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         count(layout.size(), 0);
-        // SAFETY: the caller upholds the same contract for this function.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, which is also what `System.alloc` requires.
         unsafe { System.alloc(layout) }
     }
     unsafe fn realloc(&self, old: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         count(size, layout.size());
-        // SAFETY: the caller upholds the same contract for this function.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`, which is also what `System.realloc`
+        // requires.
         unsafe { System.realloc(old, layout, size) }
     }
     unsafe fn dealloc(&self, old: *mut u8, layout: Layout) {
         count(0, layout.size());
-        // SAFETY: the caller upholds the same contract for this function.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, which is also what `System.dealloc`
+        // requires.
         unsafe { System.dealloc(old, layout) }
     }
 }

@@ -10,7 +10,7 @@ const BYTES: usize = 1 << 24;
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "checks that another thread's allocations are counted separately")]
-fn counts_allocations_per_thread_and_live_bytes() {
+fn allocator_tracks_per_thread_allocation_count_and_total_live_bytes() {
     let (calls, live) = (thalweg_counting_allocator::thread_allocations(), thalweg_counting_allocator::live_bytes());
     let mut bytes: Vec<u8> = black_box(Vec::with_capacity(BYTES));
     assert_eq!(thalweg_counting_allocator::thread_allocations() - calls, 1);

@@ -36,9 +36,10 @@ pub enum AnomalyKind {
     Duplicate,
     /// A producer's records are not in the order in which it sent them.
     Reordered,
-    /// An idempotent producer's record is missing although a later one is present.
+    /// A record from an idempotent producer is missing, although a later record from the same producer is present.
     SkippedRecord,
-    /// An idempotent producer's first records in the partition are missing although a later one is present.
+    /// The first records that an idempotent producer sent to the partition are missing, although a later record from
+    /// that producer is present.
     SkippedFirstRecords,
     /// A record is not at its acknowledged offset.
     WrongOffset,
@@ -82,7 +83,8 @@ impl fmt::Display for Anomaly {
 /// The result of a check: the anomalies found, and statistics about the history.
 #[derive(Debug, Default)]
 pub struct CheckReport {
-    /// The anomalies found. Beyond [`MAX_ANOMALIES_PER_KIND`] of one kind, they are only counted.
+    /// The anomalies found. At most [`MAX_ANOMALIES_PER_KIND`] of each kind are listed; any others are counted in
+    /// `omitted_anomalies`.
     pub anomalies: Vec<Anomaly>,
     /// Total number of anomalies omitted from the list.
     pub omitted_anomalies: usize,
@@ -90,7 +92,8 @@ pub struct CheckReport {
     pub acks_all_records: u64,
     /// Number of records acknowledged with `acks=1`.
     pub acks_leader_records: u64,
-    /// Number of acknowledged records that were lost although they had to survive.
+    /// Number of acknowledged records that were lost in violation of their durability guarantee. Excludes
+    /// `allowed_losses`.
     pub lost_records: u64,
     /// Number of duplicated records.
     pub duplicated_records: u64,
@@ -123,8 +126,9 @@ pub fn check(history: &[Event]) -> CheckReport {
     check_history(history, false)
 }
 
-/// Checks the history of a cluster. Here a fetch may report a lower high watermark than an earlier one, because a new
-/// leader learns it from its followers and a deposed leader keeps responding until it learns of the change.
+/// Checks a history recorded against a multi-node cluster. Unlike on a single node, a fetch may report a lower high
+/// watermark than an earlier fetch: a new leader has to learn the high watermark from its followers, and a former
+/// leader keeps responding until it learns that it was replaced.
 pub fn check_cluster(history: &[Event]) -> CheckReport {
     check_history(history, true)
 }

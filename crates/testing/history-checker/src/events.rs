@@ -1,7 +1,7 @@
-//! The events of a run, as observed by its clients. They are the checker's only input.
-//!
-//! Times are ticks of a single counter, read just before a request is sent and just after its response is received. An
-//! operation without a response has an unknown outcome, which differs from being rejected.
+//! The events of a test run, as observed by its clients. These events are the checker's only input.
+//! Time is measured in ticks of one shared counter, which a client reads just before it sends a request and just after
+//! it receives the response. An operation without a response is not treated as rejected: it may or may not have taken
+//! effect.
 
 /// Identifies a record value by its producer and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -137,7 +137,7 @@ pub enum Event {
         /// The returned offset, or -1 if there is none.
         offset: i64,
     },
-    /// A topic creation or deletion. Each name is created and deleted at most once.
+    /// A topic creation or deletion. Within a run, each topic name is created at most once and deleted at most once.
     Topic {
         /// The interval of the request.
         span: Span,
@@ -164,8 +164,9 @@ pub enum Event {
         /// The request type and the Kafka error code.
         description: String,
     },
-    /// A simulated power loss in this interval: data that was not on disk at its start is lost. Responses received
-    /// during the interval do not count as acknowledgements, because the node kept running without its disk, which
-    /// cannot happen in a real power loss.
+    /// A simulated power loss that happened during this interval. Data that was not on disk at the start of the
+    /// interval is lost.
+    /// Responses received during the interval do not count as acknowledgements: the node kept running after losing its
+    /// disk, which cannot happen in a real power loss.
     PowerLoss(Span),
 }

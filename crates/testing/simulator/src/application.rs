@@ -1,6 +1,5 @@
-//! A complete streams application under simulation: word count instances that use the real library and are killed,
-//! stopped and replaced.
-//!
+//! Runs a complete word count application in the simulation. Its instances use the real streams library, and the
+//! simulator kills, stops and replaces them.
 //! Requests use the simulated network and timers use the simulated clock. State is stored in a real directory, because
 //! the library's database cannot use the simulated disk.
 
@@ -30,7 +29,8 @@ use verifier::{COUNTS_TOPIC, STORE, WORDS_TOPIC, WordCountVerifier};
 
 const NAME: &str = "counter";
 const INSTANCES: usize = 2;
-/// The machine number of the first instance, higher than that of any node. The verifier uses the preceding number.
+/// The simulated machine number of the first application instance. It is higher than the machine number of any cluster
+/// node. The verifier runs on machine `FIRST_MACHINE - 1`.
 const FIRST_MACHINE: usize = 20;
 /// The backoff between attempts to reach the cluster.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
@@ -50,7 +50,7 @@ struct Process<T> {
     result: Rc<RefCell<Option<T>>>,
     /// Requests a graceful shutdown.
     stop: watch::Sender<bool>,
-    /// The process's connections work until this is dropped.
+    /// Keeps the process's simulated connections working until this guard is dropped.
     _liveness_guard: Arc<()>,
 }
 
@@ -94,14 +94,15 @@ struct Instance {
 impl Drop for Instance {
     fn drop(&mut self) {
         self.process = None;
-        // A leftover directory is harmless: later runs remove it first.
+        // Ignore a failure to remove the state directory, because later runs remove any leftover directory before they
+        // use it.
         drop(std::fs::remove_dir_all(&self.state_dir));
     }
 }
 
 impl Instance {
-    /// Creates a machine with an empty disk. Writes a seeded process ID, because the library would otherwise generate
-    /// one from system randomness.
+    /// Creates an application instance on a machine with an empty disk. Writes a process ID derived from the run's
+    /// seed, because the streams library would otherwise generate a random one and make the run nondeterministic.
     fn new(rng: &mut SeededRng) -> Instance {
         static NEXT_DIR_ID: AtomicU64 = AtomicU64::new(0);
         let name = format!("thalweg-sim-{}-{}", std::process::id(), NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed));
@@ -228,7 +229,8 @@ impl Application {
     }
 }
 
-/// Returns whether an instance may exit with this error: the cluster was unreachable during startup or shutdown.
+/// Returns whether `error` only means that the cluster was unreachable during startup or shutdown. An application
+/// instance is allowed to exit with such an error.
 fn is_cluster_unreachable(error: &streams::Error) -> bool {
     let streams::Error::Client(error) = error else { return false };
     error.is_retriable() || matches!(error, client::Error::Deadline { .. } | client::Error::AdvertisedUnreachable(_))

@@ -69,7 +69,8 @@ impl ClientConnections {
         self.connections.remove(&node);
     }
 
-    /// Returns the individual connections, so that their frames can still be delivered.
+    /// Returns the connection to each node, so that requests still in flight can be delivered after the client has
+    /// disconnected.
     pub(crate) fn into_connections(self) -> impl Iterator<Item = (usize, SimConnection)> {
         self.connections.into_iter()
     }

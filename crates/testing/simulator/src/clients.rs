@@ -29,7 +29,7 @@ use types::{ErrorCode, Monotonic, SeededRng, Timestamp};
 /// Topics that exist for the whole run, for use with APIs that identify topics by name.
 pub(crate) const STATIC_TOPICS: [&str; 2] = ["alpha", "beta"];
 
-/// The indexes of the clients that use the transactional ledger topic.
+/// The indexes of the clients that use the `ledger` topic, which transactional producers write to.
 pub(crate) const LEDGER_CLIENTS: [usize; 3] = [9, 10, 11];
 
 /// The index of the admin client.
@@ -55,7 +55,8 @@ pub(crate) struct SimClientContext<'a> {
     pub(crate) is_cluster: bool,
     /// Whether topics use tiered storage.
     pub(crate) is_tiered: bool,
-    /// The run's negative control. Some controls make a client request a weaker guarantee than the model assumes.
+    /// The run's negative control, if any: a safety measure that is disabled on purpose to prove that the simulator
+    /// notices. Some controls make a client request a weaker guarantee than the model checks for.
     pub(crate) control: Option<Control>,
 }
 
@@ -123,7 +124,8 @@ impl<T> InFlightRequests<T> {
         self.requests.drain(..).map(|(.., context)| context).collect()
     }
 
-    /// Closes the connection if the oldest request has timed out. This is a violation unless a disk has failed.
+    /// Closes the connection if the oldest in-flight request has timed out. Also reports the timeout as an invariant
+    /// violation, unless a disk fault can explain it.
     fn check_timeout(&self, cx: &mut SimClientContext<'_>) {
         if let Some((correlation, _, since, _)) = self.requests.front()
             && cx.now > since.plus_millis(REQUEST_TIMEOUT_MS)
@@ -138,14 +140,17 @@ impl<T> InFlightRequests<T> {
 
 /// Returns whether an error only means that another node leads the partition, or that this node's metadata is stale.
 fn is_stale_metadata_error(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
-    // A replica that was moving to a failed log directory has no leader until the metadata shows that it stays in
-    // place. Disk faults are only counted when the machine stops; until then, an offline partition indicates one.
+    // If a replica was moving to a log directory that then failed, its partition has no leader until the metadata shows
+    // that the replica stays in its original directory.
+    // The disk fault counter is only updated when a machine stops, so an offline partition also counts as evidence of a
+    // disk fault.
     let seen = &cx.model.counts;
     let was_moving = seen.dir_moves > 0 && (seen.disk_faults > 0 || seen.offline > 0);
     if was_moving && code == Some(ErrorCode::NotLeaderOrFollower) {
         return true;
     }
-    // The remote segments of a partition with an empty local disk are not yet known.
+    // With tiered storage, a broker whose local disk is empty returns this error until it has discovered the
+    // partition's remote segments.
     if cx.is_tiered && code == Some(ErrorCode::KafkaStorageError) {
         return true;
     }

@@ -1,5 +1,5 @@
-//! Virtual time. The wall clock follows the monotonic clock but is occasionally skewed, because no safety decision may
-//! depend on it.
+//! Simulated time. The wall clock follows the monotonic clock, but the simulator occasionally skews it to check that no
+//! safety decision depends on wall clock time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

@@ -65,7 +65,7 @@ pub(crate) struct SimConnection {
     /// Request frames in flight to the node.
     inbound: VecDeque<Vec<u8>>,
     response_queue: VecDeque<ResponseSlot>,
-    /// The pending request that blocks later requests.
+    /// The pending reply to a request that must complete before the node processes later requests on this connection.
     blocking_request: Option<BlockingReply>,
     /// Responses in flight to the client.
     outbound: VecDeque<Vec<u8>>,

@@ -16,7 +16,7 @@ pub fn find_detecting_seed(control: Control, mut seeds: Range<u64>, steps: u64) 
             nodes => Options::cluster(seed, steps, nodes),
         };
         let mut options = Options { control: Some(control), ..options };
-        // Inject disk errors only for the control that needs them.
+        // Inject disk errors only for `SyncRetried`, because that injected bug has no effect until a sync fails.
         options.faults.disk_errors = control == Control::SyncRetried;
         options.faults.bit_flips = false;
         let outcome = run(&options);

@@ -1,4 +1,5 @@
-//! A disk that fakes syncs, for negative controls. The simulator must detect a node that runs on it.
+//! A disk that reports syncs as successful without making the data durable. It is a deliberately injected bug (a
+//! negative control): a run on this disk must report a violation.
 
 use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode};
 use std::io;

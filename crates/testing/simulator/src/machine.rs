@@ -18,14 +18,15 @@ use std::sync::Arc;
 use types::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
-/// The size in bytes of one half of a write-ahead file in a cluster. Small, so that it occasionally fills up.
+/// The size in bytes of each of the two halves of the write-ahead log file, in cluster runs. The size is small so that
+/// a half occasionally fills up.
 const WAL_HALF_BYTES: u64 = 1 << 20;
 /// The ports of the first machine. Each further machine's ports are [`PORT_STRIDE`] higher.
 pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 const PORT_STRIDE: u16 = 10;
 
-/// The stage of a log directory's group commit.
+/// How far a log directory has progressed in its current group commit (one disk sync shared by many writes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupCommitStage {
     Idle,
@@ -54,7 +55,8 @@ pub(crate) struct Machine {
     peer_connections: PeerConnections,
     seed_rng: SeededRng,
     control: Option<Control>,
-    /// Whether the node was started without one of its log directories, which is intact.
+    /// Whether one of the node's log directories was left out of `log.dirs` at startup. The data in that directory is
+    /// still intact.
     pub(crate) is_missing_log_dir: bool,
     missing_dir_rng: SeededRng,
     /// The object store and connections for tiered storage.
@@ -302,7 +304,8 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
             properties.set(name, value);
         }
     }
-    // Trim the metadata log in every other run. In the others it grows, which leaves more for a crash to damage.
+    // Enable trimming of the metadata log only for even seeds. With odd seeds the log keeps growing, so a crash has
+    // more data to damage.
     if options.seed.is_multiple_of(2) {
         properties.set("metadata.log.segment.ms", "2000");
         properties.set("metadata.max.retention.ms", "5000");

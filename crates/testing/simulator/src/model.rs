@@ -1,5 +1,6 @@
-//! The model that checks a run's invariants. Clients report the requests they sent, which were acknowledged, and what
-//! they read. The model tracks the implied state, and the first observation that contradicts it is the run's violation.
+//! The model that checks the invariants of a simulation run. Clients report the requests that they send, the
+//! acknowledgements that they receive, and the data that they read. From these reports the model derives the expected
+//! state. The first observation that contradicts that state is recorded as the run's violation.
 
 mod candidates;
 mod clock_jumps;
@@ -47,7 +48,7 @@ pub(crate) struct Model {
     pub(crate) replicas: ObservedLeaders,
     pub(crate) committed: Committed,
     candidates: ReplicationInvariants,
-    /// Coverage of risky scenarios. Only used in a cluster.
+    /// Detects which risky scenarios the run has covered. Only used in a cluster.
     pub(crate) scenarios: ScenarioDetector,
     next_value: u64,
     /// Whether there is corruption that a single replica cannot repair. Requests may then fail, but responses must
@@ -55,7 +56,8 @@ pub(crate) struct Model {
     pub(crate) is_corrupt: bool,
     /// Whether there are several nodes.
     pub(crate) is_replicated: bool,
-    /// Periods of low disk space. A producer's batches may be rejected during one, and later batches accepted after it.
+    /// The periods in which disk space was low. The broker may reject a producer's batch during such a period and then
+    /// accept the producer's later batches.
     pub(crate) low_disk_periods: LowDiskPeriods,
     pub(crate) clock_jumps: ClockJumps,
     /// Event counts, used to notice if the simulator stops exercising something.
@@ -142,9 +144,10 @@ pub struct EventCounts {
     pub voters_removed: u64,
     /// Machines whose disks were replaced by empty ones.
     pub disk_wipes: u64,
-    /// Runs that ended with a partition whose only leader candidate had a wiped disk.
+    /// Runs that ended with a leaderless partition, because the only replica eligible to lead it had lost its disk.
     pub leaderless_runs: u64,
-    /// Partitions in which a retry re-appended a deleted record on a replica that never had it.
+    /// Partitions in which a producer retried a record that had already been deleted, and a replica that never had the
+    /// record appended it as new.
     pub reappended_partitions: u64,
     /// Wall clock jumps.
     pub clock_jumps: u64,
@@ -187,7 +190,8 @@ impl EventCounts {
     }
 
     fn fields(&mut self) -> [&mut u64; 37] {
-        /// Lists each field once. Fails to compile if one is missing.
+        /// Builds an array of the given fields. Destructures `EventCounts`, so that compilation fails if a field is
+        /// left out.
         macro_rules! all {
             ($($field:ident)+) => {{
                 let EventCounts { $($field,)+ scenarios: _ } = self;
@@ -209,7 +213,8 @@ impl Model {
         Model { is_replicated: nodes > 1, ..Model::default() }
     }
 
-    /// Records a violation; only the first is kept. Ignored after disk corruption, when a node may reject any request.
+    /// Records an invariant violation, unless one has already been recorded. Does nothing after disk corruption,
+    /// because a node may then reject any request.
     pub(crate) fn record_violation(&mut self, reason: String) {
         if !self.is_corrupt {
             self.violation.get_or_insert(reason);
@@ -221,14 +226,16 @@ impl Model {
         self.violation.get_or_insert(reason);
     }
 
-    /// Records a bit flip. Records above the recovery point may be mistaken for a torn tail and truncated, so offsets
-    /// may be reused. Records that no client produced must still never appear.
+    /// Records that a bit was flipped on disk. Recovery may mistake corrupt records above the recovery point for an
+    /// incomplete write and truncate them, so their offsets may be reused. Even then, a consumer must never receive a
+    /// record that no client produced.
     pub(crate) fn on_bit_flip(&mut self) {
         self.is_corrupt = true;
         self.logs.values_mut().for_each(|log| log.is_corrupt = true);
     }
 
-    /// Like [`Model::violation`], for the result of a log check. Also applies after disk corruption.
+    /// Records a violation if the log check result `found` is an error. Unlike [`Model::check`], this also applies
+    /// after disk corruption.
     pub(crate) fn check_log(&mut self, found: Result<(), String>) {
         if let Err(reason) = found {
             self.force_violation(reason);
@@ -239,7 +246,7 @@ impl Model {
         self.violation.as_deref()
     }
 
-    /// Like [`Model::violation`], for the result of a model operation.
+    /// Passes the error in `found`, if any, to [`Model::record_violation`].
     pub(crate) fn check(&mut self, found: Result<(), String>) {
         if let Err(reason) = found {
             self.record_violation(reason);
@@ -330,7 +337,8 @@ impl Model {
         self.scenarios.counts.record_if(has_truncated == Ok(true), RiskyScenario::MetadataLogTruncated);
         self.check(has_truncated.map(drop));
         for view in views.iter().filter(|view| !view.is_offline) {
-            // A replica that has replicated a compacted log does not know the epochs of its gaps.
+            // A replica that copied an already compacted log does not know the leader epochs of the offsets that
+            // compaction removed.
             let is_compacted = view.partition.topic.starts_with("__") || *view.partition.topic == *LEDGER_TOPIC;
             let Some(epoch) = view.committed_epoch.filter(|_| !is_compacted) else { continue };
             let key = (view.topic_id, view.partition.partition.0);
@@ -366,7 +374,8 @@ impl Model {
     /// Checks that the share group has not skipped any record of a partition before `end`.
     pub(crate) fn check_share_progress(&mut self, key: Key, end: i64) -> Result<(), String> {
         let log = self.log(key);
-        // Segments deleted by retention may reappear after a crash.
+        // If the topic has retention, check no offsets. Its log start offset is unreliable, because segments deleted by
+        // retention may reappear after a crash.
         let start = if log.has_retention { end } else { log.log_start().max(log.delete_records_offset) };
         self.share_group.check_completed(key, start..end).map_err(|reason| format!("{key:?}: {reason}"))
     }

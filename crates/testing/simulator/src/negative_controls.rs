@@ -1,9 +1,11 @@
-//! Negative controls: deliberately disabled safety measures. If the simulator does not detect that a measure is
-//! missing, it would not detect a bug in that measure either.
-//!
-//! Controls stay out of the production code paths: a disk fakes syncs, a configuration is unsafe, a client requests a
-//! weaker guarantee than it assumes, or the environment disables a named recovery step. In a cluster, a request loses a
-//! field or a node forgets its vote.
+//! Negative controls: safety measures that are disabled on purpose to test the simulator. If the simulator does not
+//! notice that a measure is missing, it would not notice a bug in that measure either.
+//! Controls are implemented outside the production code paths, in one of these ways:
+//! - The disk fakes syncs.
+//! - The node gets an unsafe configuration.
+//! - A client requests a weaker guarantee than it relies on.
+//! - The environment disables a named recovery step.
+//! - In a cluster, a field is removed from a request, or a node's stored vote is erased.
 
 use crate::disk::FakeSyncMode;
 use network::PeerRequest;
@@ -34,9 +36,10 @@ pub enum Control {
     SyncRetried,
     /// Batches from idempotent producers carry no producer ID, so retries cannot be deduplicated.
     NotDeduplicated,
-    /// A retried batch contains the bytes of its producer's newest batch, as if a buffer had been reused.
+    /// A retried batch is sent with the contents of the producer's newest batch instead of its own, as if a buffer had
+    /// been reused.
     BufferReused,
-    /// A late EndTxn is applied to the producer's current epoch.
+    /// A delayed EndTxn request from an earlier producer epoch is applied to the producer's current epoch.
     EndTxnEpochIgnored,
     /// `read_committed` consumers fetch with `read_uncommitted`.
     UncommittedRead,
@@ -56,7 +59,8 @@ pub enum Control {
     VoteNotPersisted,
     /// Any replica may be elected when no ISR or ELR member is available.
     ElrIgnored,
-    /// A replica on a wiped disk starts with an empty log even though it is the designated leader.
+    /// A broker whose disk was wiped creates an empty log for a partition, even though the metadata names it as that
+    /// partition's leader.
     WipedReplicaLeads,
     /// The object store acknowledges uploads that it does not persist.
     UploadsNotPersisted,
@@ -64,7 +68,7 @@ pub enum Control {
     OffsetsCommittedSeparately,
 }
 
-/// The controls that single-node runs detect.
+/// The negative controls (injected bugs) that a single-node run can detect.
 pub const SINGLE_NODE_CONTROLS: [Control; 14] = [
     Control::FileSyncSkipped,
     Control::DirectorySyncSkipped,
@@ -82,7 +86,7 @@ pub const SINGLE_NODE_CONTROLS: [Control; 14] = [
     Control::AcceptedRedelivered,
 ];
 
-/// The controls that only multi-node runs detect.
+/// The negative controls (injected bugs) that only a multi-node run can detect.
 pub const CLUSTER_CONTROLS: [Control; 7] = [
     Control::PendingIsrIgnored,
     Control::IsrJoinedTooEarly,
@@ -93,10 +97,10 @@ pub const CLUSTER_CONTROLS: [Control; 7] = [
     Control::WipedReplicaLeads,
 ];
 
-/// The controls that only runs with tiered storage detect.
+/// The negative controls (injected bugs) that only a run with tiered storage can detect.
 pub const TIERED_STORAGE_CONTROLS: [Control; 1] = [Control::UploadsNotPersisted];
 
-/// The controls that only runs with a streams application detect.
+/// The negative controls (injected bugs) that only a run with a streams application can detect.
 pub const STREAMS_CONTROLS: [Control; 1] = [Control::OffsetsCommittedSeparately];
 
 impl Control {

@@ -1,12 +1,14 @@
-//! The options of a run. Everything else is derived from the seed. Each subsystem has its own random generator, so that
-//! disabling one affects the others as little as possible.
+//! The options of a simulation run. Anything that the options do not specify is derived from the seed. Each subsystem
+//! has its own random generator, so that disabling one subsystem changes the behavior of the other subsystems as little
+//! as possible.
 
 use crate::negative_controls::Control;
 use std::ops::Range;
 use types::SeededRng;
 
-/// Cluster layouts: the numbers of broker-only, combined and controller-only nodes. There are five, so that each layout
-/// combines with every choice made by the seed modulo 2, 3, 4 and 8.
+/// The cluster layouts, as the numbers of (broker-only, combined, controller-only) nodes. The seed selects the layout.
+/// Other options depend on the seed modulo 2, 3, 4 or 8, so having five layouts ensures that each layout occurs with
+/// each of those options.
 const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
 /// The faults that may be injected in a run.
@@ -24,7 +26,8 @@ pub struct Faults {
     pub disk_errors: bool,
     /// Bit flips on disk.
     pub bit_flips: bool,
-    /// Restarts without one of several log directories, which stays intact and returns later.
+    /// Restarts in which one of the node's log directories is left out of the configuration. The directory keeps its
+    /// data and is included again in a later restart.
     pub missing_log_dirs: bool,
 }
 
@@ -53,9 +56,10 @@ pub struct Options {
     pub steps: u64,
     /// The number of nodes.
     pub nodes: usize,
-    /// The number of broker-only nodes, which come first.
+    /// The number of broker-only nodes. They have the lowest machine indexes.
     pub broker_only_nodes: usize,
-    /// The number of controller-only nodes, which come last. The nodes in between have both roles.
+    /// The number of controller-only nodes. They have the highest machine indexes. Nodes that are neither broker-only
+    /// nor controller-only have both roles.
     pub controller_only_nodes: usize,
     /// Faults that may happen.
     pub faults: Faults,
@@ -74,8 +78,8 @@ pub struct Options {
 impl Options {
     /// The default number of steps for a single-node run.
     pub const DEFAULT_STEPS: u64 = 2_500;
-    /// The default number of steps for a cluster run. Inter-node messages take most steps, so a shorter run ends before
-    /// the clients have read a committed transaction.
+    /// The default number of steps for a cluster run. Most steps go to messages between nodes, so a shorter run would
+    /// end before the clients have read a committed transaction.
     pub const DEFAULT_CLUSTER_STEPS: u64 = 20_000;
 
     /// Returns the options for a single-node run.
@@ -98,7 +102,8 @@ impl Options {
         }
     }
 
-    /// Returns the options for a cluster run. Faults that permanently damage a disk are left to single-node runs.
+    /// Returns the options for a cluster run. Disables the faults that permanently damage a disk, which only
+    /// single-node runs test.
     #[must_use]
     pub fn cluster(seed: u64, steps: u64, nodes: usize) -> Options {
         let clients = if seed % 8 == 3 { u32::MAX } else { client_mask(0) };
@@ -117,7 +122,8 @@ impl Options {
         Options { broker_only_nodes, controller_only_nodes, ..Options::cluster(seed, steps, nodes) }
     }
 
-    /// Returns the options for a run with tiered storage. Faults that permanently damage a disk are left to other runs.
+    /// Returns the options for a run with tiered storage. Disables the faults that permanently damage a disk, which
+    /// only runs without tiered storage test.
     #[must_use]
     pub fn tiered(seed: u64, steps: u64, nodes: usize) -> Options {
         let options = if nodes == 1 { Options::new(seed, steps) } else { Options::cluster(seed, steps, nodes) };
@@ -144,8 +150,8 @@ impl Options {
         self.broker_only_nodes..self.nodes
     }
 
-    /// Returns whether the quorum is dynamic: the first controller starts as the only voter and the others join it.
-    /// True for a third of the clusters; the rest have a static voter set.
+    /// Returns whether the run uses a dynamic quorum, in which the first controller starts as the only voter and the
+    /// other controllers join later. One third of the cluster runs do; two thirds use a static voter set.
     pub(crate) fn has_dynamic_quorum(&self) -> bool {
         self.nodes > 1 && self.seed % 3 == 2
     }
@@ -156,8 +162,9 @@ impl Options {
         self.nodes == 1 || self.seed.is_multiple_of(4)
     }
 
-    /// Returns whether disks are replaced by empty ones. True for half of the clusters with a dynamic quorum; in the
-    /// other half, an operator removes voters. Combining both could permanently cost the quorum its majority.
+    /// Returns whether the run replaces disks with empty ones. Half of the runs with a dynamic quorum do; in the other
+    /// half, a simulated operator removes voters instead. No run does both, because the quorum could then permanently
+    /// lose its majority.
     pub(crate) fn has_disk_wipes(&self) -> bool {
         self.has_dynamic_quorum() && self.seed % 2 == 1
     }

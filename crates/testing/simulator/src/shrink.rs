@@ -1,4 +1,5 @@
-//! Minimizes a failing run by removing steps, clients and faults while it still fails.
+//! Minimizes a failing simulation run by removing steps, clients and faults, keeping each removal only if the run still
+//! fails.
 
 use crate::options::{Faults, Options};
 use crate::world::{RunOutcome, run};

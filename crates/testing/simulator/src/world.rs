@@ -39,8 +39,9 @@ const MAX_ABANDONED_CONNECTIONS: usize = 8;
 
 /// The average number of steps between faults on a single node.
 const STEPS_PER_FAULT: u64 = 200;
-/// The average number of steps between faults in a cluster, selected by seed. A cluster takes longer to recover, and
-/// some bugs only appear when it is not given that time.
+/// The possible average numbers of steps between faults in a cluster run; the seed selects one. Most values are large
+/// because a cluster needs longer to recover than a single node. One is small because some bugs only appear when a
+/// fault interrupts recovery.
 const CLUSTER_STEPS_PER_FAULT: [u64; 4] = [300, 1_000, 2_000, 2_000];
 
 /// The result of a run.
@@ -64,7 +65,7 @@ pub struct RunOutcome {
 
 struct World {
     options: Options,
-    /// The true time. Clients use its wall clock.
+    /// The clock that holds the simulation's true time. Clients read their wall clock time from this clock.
     clock: SimClock,
     machines: Vec<Machine>,
     /// The network between the nodes.
@@ -86,7 +87,8 @@ struct World {
     known_leaders: BTreeMap<(usize, Key), (LeaderEpoch, NodeId)>,
     /// The machine that each metadata-changing client contacted last.
     last_contacted: BTreeMap<usize, usize>,
-    /// Connections that their clients have abandoned, with their nodes.
+    /// Connections that a client has closed but whose requests may still arrive, each with the index of its destination
+    /// node.
     abandoned_connections: Vec<(usize, SimConnection)>,
     /// Whether frames sent by clients are currently discarded.
     drops_client_frames: bool,
@@ -274,8 +276,8 @@ impl World {
         self.check_invariants();
     }
 
-    /// Advances time, usually by a small amount. Large jumps are rare in a cluster, where they make nodes appear
-    /// unresponsive.
+    /// Advances simulated time, usually by a small amount. Cluster runs rarely use large jumps, because a large jump
+    /// makes the nodes appear unresponsive to each other.
     async fn advance_time(&mut self) {
         let kinds = if self.is_cluster() || self.options.streams { 600 } else { 40 };
         let millis = match self.time.below(kinds) {

@@ -1,5 +1,5 @@
-//! Unit tests for parts of the model. The modules are included here because unit tests in the library would compile all
-//! of it a second time.
+//! Unit tests for parts of the simulator's model. The tested modules are included into this test binary, because unit
+//! tests inside the library would compile the whole library a second time.
 
 #[path = "../src/model/clock_jumps.rs"]
 mod clock_jumps;
@@ -27,7 +27,7 @@ type Key = (Uuid, i32);
 const SNAPSHOT_END: Offset = Offset(20);
 
 #[test]
-fn reverted_forward_clock_jump_counts_but_backward_jump_does_not() {
+fn max_forward_jump_counts_forward_clock_jump_even_after_clock_is_set_back() {
     let mut jumps = ClockJumps::default();
     [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.record(skew..=skew));
     let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.max_forward_jump_ms(count)).collect();
@@ -35,7 +35,7 @@ fn reverted_forward_clock_jump_counts_but_backward_jump_does_not() {
 }
 
 #[test]
-fn clock_gain_includes_skew_between_nodes() {
+fn max_forward_jump_includes_clock_skew_between_nodes() {
     let mut jumps = ClockJumps::default();
     [-20..=0, 0..=30, 0..=0].into_iter().for_each(|skews| jumps.record(skews));
     let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.max_forward_jump_ms(count)).collect();
@@ -43,7 +43,7 @@ fn clock_gain_includes_skew_between_nodes() {
 }
 
 #[test]
-fn negative_control_detects_lost_duplicated_and_reordered_records() {
+fn history_check_detects_lost_duplicated_and_reordered_records() {
     let check = |records: &[(i64, u64)]| {
         let mut transcript = HistoryRecorder::default();
         [7, 8, 9].into_iter().for_each(|value| transcript.write(value, Source::Producer(0, 1)));
@@ -60,7 +60,7 @@ fn negative_control_detects_lost_duplicated_and_reordered_records() {
 }
 
 #[test]
-fn i12_duplicate_is_allowed_only_after_full_replica_truncation() {
+fn duplicate_record_is_allowed_only_after_replica_discards_its_whole_log() {
     for (full_truncation_offset, is_excused) in [(0, false), (23, false), (24, true)] {
         let mut log = LogModel::new(false, true);
         log.write(7, (1, 0), 0, true);
@@ -71,7 +71,7 @@ fn i12_duplicate_is_allowed_only_after_full_replica_truncation() {
 }
 
 #[test]
-fn i5_detects_committed_record_with_conflicting_epoch() {
+fn committed_records_with_conflicting_leader_epochs_are_detected() {
     let mut committed = Committed::default();
     let observations = [(6, 0), (20, 1), (20, 0), (23, 0), (10, 2), (16, 0)];
     let found = observations.map(|(end, epoch)| committed.check_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
@@ -102,7 +102,7 @@ fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
 }
 
 #[test]
-fn i9_detects_each_quorum_violation() {
+fn quorum_check_detects_each_kind_of_safety_violation() {
     for (node, next, violation) in [
         (1, status(0, 5, 9), "regressed"),
         (1, status(1, 4, 9), "regressed"),
@@ -120,7 +120,7 @@ fn i9_detects_each_quorum_violation() {
 }
 
 #[test]
-fn truncation_is_reported_and_restart_may_reset_high_watermark() {
+fn quorum_check_accepts_truncation_and_lower_high_watermark_after_restart() {
     let mut committed = Committed::default();
     assert_eq!(committed.check_quorum(NodeId(3), status(1, 5, 9), SNAPSHOT_END), Ok(false));
     assert_eq!(committed.check_quorum(NodeId(3), status(2, 5, 7), SNAPSHOT_END), Ok(true));
@@ -129,7 +129,7 @@ fn truncation_is_reported_and_restart_may_reset_high_watermark() {
 }
 
 #[test]
-fn i14_detects_each_group_violation() {
+fn group_model_detects_invalid_committed_offsets_and_double_assignment() {
     let mut groups = Groups::default();
     let (accepted, tag) = groups.on_commit_sent("crew", "alpha", 0, 7, 1);
     let (rejected, rejected_tag) = groups.on_commit_sent("crew", "alpha", 0, 9, 2);

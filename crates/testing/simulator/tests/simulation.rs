@@ -7,13 +7,14 @@ use thalweg_simulator::{
 };
 
 const STEPS: u64 = Options::DEFAULT_STEPS;
-/// Scenarios that occur only once in tens of cluster runs.
+/// Scenarios that occur only once in tens of cluster runs, so the coverage check does not require them.
 const RARE_SCENARIOS: [RiskyScenario; 2] =
     [RiskyScenario::FollowerFullyTruncated, RiskyScenario::ActiveControllerRemoved];
 /// The number of cluster runs, which need more steps each.
 const CLUSTER_SEEDS: u64 = 24;
 const CLUSTER_STEPS: u64 = Options::DEFAULT_CLUSTER_STEPS;
-/// The number of seeds within which a negative control must be detected. Most need one seed; one needs ten.
+/// The number of seeds within which each negative control (injected bug) must be detected. Most controls are detected
+/// with the first seed; the hardest needs ten seeds.
 const CONTROL_SEEDS: u64 = 60;
 
 /// The number of runs with tiered storage. Each is followed by a simulated day.
@@ -119,8 +120,10 @@ fn invariants_hold_with_separate_process_roles() {
     assert!(seen.acked_batches > 100 && seen.controllers > 20 && seen.leaders > 100, "{seen:?}");
 }
 
-/// With the first seed, a log directory failed while a partition was being created in it, and the node created a second
-/// partition directory in another one. With the second, retention advanced while the final phase read a partition.
+/// Reruns two seeds that once failed:
+/// - Seed 4085: a log directory failed while a partition was being created in it, and the node created the partition
+///   again in another log directory.
+/// - Seed 8526: retention deleted records while the final verification was reading the partition.
 #[test]
 fn three_node_regression_seeds_pass() {
     for seed in [4_085, 8_526] {
@@ -131,11 +134,12 @@ fn three_node_regression_seeds_pass() {
 
 /// The number of steps for the regression seeds.
 const REGRESSION_STEPS: u64 = 2_000;
-/// The clients of the regression seeds, which predate transactions.
+/// The bitmask of clients enabled for the regression seeds. These seeds were found before the transactional clients
+/// existed, so those clients are left out.
 const REGRESSION_CLIENTS: u32 = 0x1ff;
-/// Seeds that found a bug in the product or the model, each with whether to force disk errors. The bugs involved log
-/// directories failing during partition creation, clean shutdown and startup, and a retry of a batch that retention had
-/// deleted. None of these runs started without a log directory.
+/// Seeds that once exposed a bug in the broker or the model, each with whether disk errors must be forced on. The bugs
+/// involved log directories that failed during partition creation, clean shutdown or startup, and a retry of a batch
+/// that retention had deleted. None of these runs started a node with a log directory missing.
 const REGRESSION_SEEDS: [(u64, bool); 5] =
     [(61_103, false), (61_402, false), (70_029, false), (2_554, true), (110_618, false)];
 
@@ -152,27 +156,28 @@ fn single_node_regression_seeds_pass() {
 }
 
 #[test]
-fn single_node_negative_controls_are_detected() {
+fn simulator_detects_each_injected_single_node_bug() {
     for control in SINGLE_NODE_CONTROLS {
         let caught = find_detecting_seed(control, 0..CONTROL_SEEDS, STEPS);
         assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
     }
 }
 
-/// Cluster controls that need tens or hundreds of seeds, a number that shifts with any product change.
-/// `cargo xtask sim --nodes 3 --controls --seeds 3000` also runs these.
+/// Negative controls that are left out of the cluster test because detecting them takes tens or hundreds of seeds, and
+/// the exact number shifts with any broker change. To run them, use
+/// `cargo xtask sim --nodes 3 --controls --seeds 3000`.
 const SLOW_CONTROLS: [Control; 3] = [Control::IsrJoinedTooEarly, Control::VoteNotPersisted, Control::WipedReplicaLeads];
 
 #[test]
-fn cluster_negative_controls_are_detected() {
+fn simulator_detects_each_injected_cluster_bug() {
     for control in CLUSTER_CONTROLS.into_iter().filter(|control| !SLOW_CONTROLS.contains(control)) {
         let caught = find_detecting_seed(control, 0..CONTROL_SEEDS, CLUSTER_STEPS);
         assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
     }
 }
 
-/// The object store rejects and delays requests and drops responses. A day later, it contains exactly the needed
-/// objects.
+/// Runs with an object store that rejects requests, delays requests and drops responses. After one more simulated day,
+/// the store must contain exactly the objects that are still needed.
 #[test]
 fn invariants_hold_with_tiered_storage() {
     let mut seen = EventCounts::default();
@@ -198,7 +203,7 @@ fn object_store_that_loses_acknowledged_objects_is_detected() {
 }
 
 #[test]
-fn streams_application_counts_exactly_once_despite_kills() {
+fn streams_word_count_stays_exactly_once_when_instances_are_killed() {
     let mut seen = EventCounts::default();
     for seed in 0..STREAMS_SEEDS {
         let outcome = run(&Options::streams(seed, STREAMS_STEPS, if seed % 4 == 3 { 3 } else { 1 }));
@@ -208,8 +213,9 @@ fn streams_application_counts_exactly_once_despite_kills() {
     assert!(seen.counted > 200 && seen.instance_exits > 50 && seen.power_losses > 5, "{seen:?}");
 }
 
-/// A consumer that accepts responses from both the old and the new leader double-counts in about one of 75 runs. `cargo
-/// xtask sim --streams --nodes 3 --steps 20000 --seeds 300` covers more seeds.
+/// Regression test for a consumer that accepted Fetch responses from both the old and the new leader, and so counted
+/// records twice in about one of 75 runs. To cover more seeds, run `cargo xtask sim --streams --nodes 3 --steps 20000
+/// --seeds 300`.
 #[test]
 fn late_responses_of_a_former_leader_are_not_counted_twice() {
     for seed in [38, 146] {
@@ -228,7 +234,7 @@ fn streams_application_run_is_deterministic() {
 }
 
 #[test]
-fn streams_application_without_transactions_is_detected() {
+fn simulator_detects_wrong_counts_when_streams_app_commits_without_transactions() {
     for control in STREAMS_CONTROLS {
         let (seed, outcome) =
             find_detecting_seed(control, 0..CONTROL_SEEDS, STREAMS_STEPS).expect("the control should be detected");

@@ -1,7 +1,7 @@
-//! Per-test directories, ports and clocks, in place of resources shared with the rest of the machine.
-//!
-//! A test that uses them behaves the same on a busy machine, concurrently with another run of itself, and after a run
-//! that was killed.
+//! Gives each test its own directories, ports and clocks, so that it shares no such resources with the rest of the
+//! machine.
+//! A test that uses these helpers behaves the same on a busy machine, alongside another run of the same test, and after
+//! an earlier run was killed.
 
 mod clock;
 mod manual_clock;

@@ -24,8 +24,9 @@ impl ReservedPort {
     pub fn new() -> ReservedPort {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("the socket should be created");
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a port should be available");
-        // Linux lets several sockets bind a port if all set `SO_REUSEADDR`, as servers do, and none is listening.
-        // Setting it before `bind` could select a port that another test has reserved.
+        // Set `SO_REUSEADDR` so that the test's server can bind this port too. Linux allows that if every socket sets
+        // the option, as servers do, and none is listening. Set it only after `bind`, which could otherwise select a
+        // port that another test has reserved.
         socket.set_reuse_address(true).expect("SO_REUSEADDR should be supported");
         let address = socket.local_addr().ok().and_then(|address| address.as_socket()).expect("bound");
         ReservedPort { address, _socket: socket }
@@ -45,7 +46,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn connections_are_refused_unless_a_listener_is_bound() {
+    fn reserved_port_refuses_connections_until_a_listener_is_bound() {
         let port = ReservedPort::new();
         let refused = || TcpStream::connect(port.address()).expect_err("nothing should be listening").kind();
         assert_eq!(refused(), ErrorKind::ConnectionRefused);

@@ -8,7 +8,8 @@ use std::io::ErrorKind;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-/// The maximum number of names to try. This many leftovers deserve investigation.
+/// The maximum number of directory names to try. If this many leftover directories exist, the cause should be
+/// investigated.
 const NAMES_MAX: u32 = 10_000;
 
 /// A directory that is removed recursively when this is dropped.
@@ -55,7 +56,8 @@ impl Deref for TempDir {
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        // The test may have removed or renamed the directory. A leftover is harmless, because its name is skipped.
+        // Ignore errors: the test may have removed or renamed the directory, and a leftover directory is harmless
+        // because later tests pick another name.
         drop(std::fs::remove_dir_all(&self.0));
     }
 }

@@ -77,7 +77,8 @@ pub(super) fn topics(context: &ScenarioContext<'_>) -> Result<(), TestError> {
             &["--create", "--topic", "wide", "--replication-factor", "3"],
             &["InvalidReplicationFactorException"],
         )?;
-        // kafka-topics checks configs itself, so these go through the admin client.
+        // `kafka-topics` rejects invalid configs on the client side, so use the admin client to send them to the
+        // broker.
         for config in ["retention.ms=soon", "no.such.key=1", "cleanup.policy=shred"] {
             let result = java.run_command(&["create", at, "odd", "1", "1", config], CLIENT_DEADLINE)?;
             ensure(result.code != 0 && result.stderr.contains("InvalidConfigurationException"), || {

@@ -1,6 +1,6 @@
-//! Attacks on an unauthenticated listener, numbered as in docs/internals/attacks.md (S01, ...). Each runs against its
-//! own node under a [`monitor::NodeUnderAttack`], which checks that memory stays within a stated bound, a well-behaved
-//! client is served throughout, the node survives, and its log output stays short.
+//! Attacks on a listener without authentication. Attack IDs such as S01 refer to docs/internals/attacks.md.
+//! Each attack runs against its own node. [`monitor::NodeUnderAttack`] checks that the node stays alive, keeps its
+//! memory within a stated bound, keeps serving a well-behaved client, and writes few log lines.
 
 pub(super) mod bombs;
 pub(super) mod connections;

@@ -16,8 +16,8 @@ use std::process::Command;
 
 const PASSWORD: &str = "alice-secret";
 const TOKEN_KEY: &str = "key-of-the-tokens";
-/// The connection methods: anonymous TLS, and then each way to authenticate as alice. The first two have their own
-/// listeners.
+/// The ways in which clients connect: `tls` is anonymous, and each other method authenticates as the user alice. `tls`
+/// and `mtls` each have their own listener; the SASL mechanisms share one.
 const AUTH_METHODS: [&str; 6] = ["tls", "mtls", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 /// The callback handler that makes Kafka verify token signatures.
 pub(super) const OAUTH_VALIDATOR_CLASS: &str =
@@ -63,8 +63,8 @@ pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), 
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CERTIFICATES:SSL,PASSWORDS:SASL_SSL,EVERYBODY:SSL",
         );
     let plan = with_auth_configs(plan, &dir);
-    // Below 10 s, kafkajs reauthenticates before each request. Kafka 4.4.0 rejects that, so kafkajs cannot use it with
-    // such a setting.
+    // If the reauthentication interval is below 10 s, kafkajs reauthenticates before every request. Kafka 4.4.0 rejects
+    // that, so reauthentication is disabled when Kafka is under test.
     let reauth_ms = if plan.kind == BrokerKind::Thalweg { "9000" } else { "0" };
     let plan = plan.with_config("listener.name.passwords.connections.max.reauth.ms", reauth_ms);
     let credential = |hash: &str| format!("SCRAM-SHA-{hash}=[name=alice,password={PASSWORD}]");
@@ -86,7 +86,7 @@ pub(super) fn clients_authenticate(context: &ScenarioContext<'_>) -> Result<(), 
     check_kcat(context, &setup)?;
     check_java_tools(context, &setup)?;
     if node.kind == BrokerKind::Thalweg {
-        s45_secrets_are_not_leaked(&node, &setup, &plan.data)?;
+        secrets_are_not_leaked(&node, &setup, &plan.data)?;
     }
     node.stop()
 }
@@ -119,7 +119,7 @@ fn with_auth_configs(plan: Plan, dir: &str) -> Plan {
 }
 
 /// S45: secrets appear in no log line at any level, in no core dump, and in no world-readable file.
-fn s45_secrets_are_not_leaked(node: &Node, setup: &SecureNodeSetup, data: &Path) -> Result<(), TestError> {
+fn secrets_are_not_leaked(node: &Node, setup: &SecureNodeSetup, data: &Path) -> Result<(), TestError> {
     let pem = std::fs::read_to_string(setup.dir.join("node-1.pem")).context("reading the node's key")?;
     let key = pem.lines().skip_while(|line| !line.contains("PRIVATE KEY")).nth(1).unwrap_or_default();
     ensure(key.len() > 20, || "the node has no key".to_owned())?;
@@ -178,9 +178,9 @@ impl Client {
         run(&mut self.command(setup, &setup.dir, method, secret), CLIENT_DEADLINE).map(drop)
     }
 
-    /// Checks that wrong credentials are rejected. Every client passes on Kafka's message for a wrong password, except
-    /// kafka-python, which retries until it times out; all attempts therefore run concurrently. For certificates and
-    /// tokens, each client has its own message, the same as with Kafka.
+    /// Checks that wrong credentials are rejected. For a wrong password, every client reports Kafka's error message,
+    /// except kafka-python, which retries until it times out. All attempts run concurrently because of that wait. For a
+    /// bad certificate or token, each client must print the same client-specific message as it does with Kafka.
     fn check_bad_credentials(&self, setup: &SecureNodeSetup) -> Result<(), TestError> {
         let (known, forged) = (&setup.dir, &setup.forged_cert_dir);
         let bad_credentials = [
@@ -218,7 +218,8 @@ impl SecureNodeSetup {
         let dir = std::fs::canonicalize(&dir).context(dir.display())?;
         let (token, forged_token) =
             (create_key_and_token(&dir.join("keys.json"))?, create_key_and_token(&forged_cert_dir.join("keys.json"))?);
-        // The forged client trusts the node's CA, but the node does not trust its certificate.
+        // Give the client with the forged certificate the real CA, so that it trusts the node and only the node's check
+        // of the client certificate fails.
         std::fs::copy(dir.join("ca.pem"), forged_cert_dir.join("ca.pem")).context("copying the CA certificate")?;
         let [tls_address, mtls_address, sasl_address] = [const { String::new() }; 3];
         Ok(SecureNodeSetup { dir, forged_cert_dir, forged_token, tls_address, mtls_address, sasl_address, token })
@@ -247,8 +248,8 @@ pub(super) fn create_key_and_token(path: &Path) -> Result<String, TestError> {
     Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
-/// Tests kcat with a certificate and a password. Debian's kcat has an older librdkafka, whose SCRAM neither Kafka 4 nor
-/// Thalweg accepts.
+/// Tests kcat with a certificate and with a password. SCRAM is not tested, because Debian's kcat uses an older
+/// librdkafka whose SCRAM messages neither Kafka 4 nor Thalweg accepts.
 fn check_kcat(context: &ScenarioContext<'_>, setup: &SecureNodeSetup) -> Result<(), TestError> {
     let Some(binary) = context.peer("kcat", external_tools::kcat())? else { return Ok(()) };
     let file = |name: &str| setup.dir.join(name).display().to_string();

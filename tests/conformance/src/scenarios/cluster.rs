@@ -12,7 +12,8 @@ use std::process::Command;
 
 const NODES: usize = 3;
 const RECORDS: usize = 5_000;
-/// The number of unread records per partition for the group.
+/// The number of records written to each partition. The group reads none of them, so this is also its lag per
+/// partition.
 const LAG_PER_PARTITION: usize = 100;
 
 /// A consumer with `client.rack` fetches from the replica in its rack, even if that is a follower (KIP-392).
@@ -56,8 +57,8 @@ pub(super) fn fetches_from_same_rack_replica(context: &ScenarioContext<'_>) -> R
     running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-/// Checks that a group's coordinator reports lag for partitions led by other nodes. The transaction markers in each
-/// partition must not count.
+/// Checks that the metrics of all nodes together report a group's lag exactly once, including for partitions whose
+/// leader is not the group's coordinator. Transaction markers must not count toward the lag.
 fn check_lag_reported_once(cli: &Cli, lines: &Path, watched: &[String]) -> Result<(), TestError> {
     cli.stdout(&["topic", "create", "spread", "--partitions", "6", "--replication-factor", "3"])?;
     for partition in 0..6 {

@@ -10,9 +10,11 @@ use std::cell::RefCell;
 
 const RECORDS: usize = 600;
 const SETTINGS: [(&str, &str); 2] = [
-    // The lag history topic has a replica on every node, so no node could be drained.
+    // Disable lag history. Its topic would have a replica on every node, which would make it impossible to drain any
+    // node.
     ("thalweg.group.lag.history", "false"),
-    // Reassignment plans skip fenced brokers, so a busy machine must not cause fencing.
+    // Use a long session timeout so that a busy machine does not get a broker fenced. Reassignment plans would skip a
+    // fenced broker.
     ("broker.session.timeout.ms", "60000"),
 ];
 
@@ -142,8 +144,8 @@ fn check_cancel_reassignment(running: &[Cli]) -> Result<(), TestError> {
     ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["no reassignments in progress"])
 }
 
-/// Node 2 was the last ISR member and node 3 has restarted. Node 3 must become leader only through an explicit unclean
-/// election.
+/// Checks that node 3, which is out of sync, only becomes leader through an explicit unclean election. Expects that
+/// node 2 was the last ISR member and that node 3 has just restarted.
 fn check_unclean_election(cli: &Cli, lines: &[String]) -> Result<(), TestError> {
     let has_reason = |report: &Value, start: &str| {
         under_replicated_reason(report, "pair-0").is_some_and(|reason| reason.starts_with(start))

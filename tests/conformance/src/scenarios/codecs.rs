@@ -65,7 +65,8 @@ fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<
         let dumped = context.java(|java| java.run_tool("DumpLogSegments", &["--files", &log]))?;
         let stored = format!("compresscodec: {codec}");
         let batches: Vec<&str> = dumped.lines().filter(|line| line.starts_with("baseOffset:")).collect();
-        // librdkafka sends a batch uncompressed if compressing a record or two saves nothing.
+        // Not every batch has to use the codec: librdkafka sends a batch of one or two records uncompressed if
+        // compression saves nothing.
         let preserved = batches.iter().any(|batch| batch.contains(&stored))
             && batches.iter().all(|batch| batch.contains(&stored) || batch.contains("compresscodec: none"));
         ensure(preserved, || format!("{topic} is not stored as {codec}: {}", tail(&dumped)))?;

@@ -16,10 +16,11 @@ use std::time::Duration;
 /// The timeout for the demo, which streams a million records on a possibly busy machine.
 const DEMO_DEADLINE: Duration = Duration::from_secs(300);
 
-/// The height of a terminal, minus the lines for the hints.
+/// The maximum number of lines that the demo may print: the height of a terminal, minus the lines needed for the hints.
 const SCREEN_LINES: usize = 18;
 
-/// Returns the `thalweg` binary. Skips if it is not built and the scenarios are being validated against Kafka.
+/// Returns the path of the `thalweg` binary. If the binary is not built and Kafka is the broker under test, skips the
+/// scenario instead of failing.
 pub(super) fn thalweg_binary(context: &ScenarioContext<'_>) -> Result<PathBuf, TestError> {
     match external_tools::thalweg() {
         Err(_) if context.harness.target == BrokerKind::Kafka => {
@@ -224,7 +225,8 @@ pub(super) fn consume_follow_exits_on_closed_pipe(context: &ScenarioContext<'_>)
     }
 }
 
-/// Every termination signal causes a clean shutdown that needs no recovery. SIGHUP comes from a closed terminal.
+/// Checks that every termination signal causes a clean shutdown, after which the node needs no log recovery. This
+/// includes SIGHUP, which the node receives when its terminal is closed.
 pub(super) fn signals_cause_clean_shutdown(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let exe = thalweg_binary(context)?;
     for (number, signal) in [Signal::TERM, Signal::INT, Signal::HUP].into_iter().enumerate() {

@@ -129,8 +129,9 @@ fn start_node_with_auth(
     Ok(node)
 }
 
-/// The headers, with JSON values, of dead-letter records from `orders`, in the formats of Connect, Spring, Kafka
-/// Streams and share groups. Share group dead letters omit the original record's headers.
+/// The headers of sample dead-letter records from the `orders` topic, with their values as JSON. There is one set for
+/// each format: Connect, Spring, Kafka Streams and share groups. Share group dead letters omit the original record's
+/// headers.
 const DEAD_LETTER_HEADERS: [&[(&str, &str)]; 4] = [
     &[("trace", "\"7\""), ("__connect.errors.topic", "\"orders\""), ("__connect.errors.partition", "\"0\"")],
     &[

@@ -13,8 +13,8 @@ use serde_json::Value;
 use std::io::Write;
 use std::process::Command;
 
-/// Each case: a group whose topic has the same name, the peer commands that set it up, and the expected lag. `30*WORD`
-/// repeats a word thirty times.
+/// The test cases. Each has a name that is used for both the group and its topic, the client commands that set them up,
+/// and the expected lag. In a command, `30*WORD` stands for the word repeated thirty times.
 const LAG_CASES: &[(&str, &[&str], u64)] = &[
     ("behind", &["create behind 1", "fill behind 100 10", "reset behind behind 0 40"], 60),
     ("cut", &["create cut 1", "fill cut 100 10", "reset cut cut 0 50", "cut cut 0 80"], 20),
@@ -167,8 +167,9 @@ fn expand_repetitions(command: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Sends a streams group heartbeat (KIP-1071) that joins, or leaves with epoch -1. The member reads the topic with the
-/// group's name. Kafka's library only creates such members within a full application.
+/// Sends a hand-encoded streams group heartbeat (KIP-1071) to join `group`, or to leave it if `epoch` is -1. The member
+/// subscribes to the topic that has the group's name. The request is hand-encoded because Kafka's library only creates
+/// such members inside a full streams application.
 fn heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), TestError> {
     let text = |text: &str| [&[u8::try_from(text.len() + 1).unwrap_or(u8::MAX)], text.as_bytes()].concat();
     let number = |number: i32| number.to_be_bytes().to_vec();

@@ -50,8 +50,9 @@ pub(super) fn kill_9_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     node.stop()
 }
 
-/// Stops the load after further acknowledgements, and checks that no send failed and all records are present. A
-/// negative control confirms that the check detects wrong numbers.
+/// Waits for some more acknowledgements and stops the producer. Then checks that no send failed and that the log
+/// contains every record. Also runs a negative control, which confirms that the check fails when it is given wrong
+/// record numbers.
 pub(super) fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<String, TestError> {
     context.java(|java| {
         java.peer(&["load-await", "500", "240"])?;

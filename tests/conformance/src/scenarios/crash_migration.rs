@@ -1,9 +1,8 @@
-//! Crash takeover with two log directories: each broker is killed under load, and the other implementation continues
-//! from its files.
-//!
-//! Acknowledged records are at least in the page cache, also with Kafka, and so survive the process. The test verifies
-//! all records acknowledged to a producer, a compacted topic (with gaps left by Kafka), configs, committed offsets, and
-//! each partition's log directory (KIP-858).
+//! Tests that Thalweg and Kafka can each take over the other's two log directories after a crash. The running broker is
+//! killed under load, and the other implementation starts from its files.
+//! With either broker, acknowledged records are at least in the page cache, so they survive the kill. The test verifies
+//! all records acknowledged to a producer, a compacted topic (with offset gaps left by Kafka), configs, committed
+//! offsets, and each partition's log directory (KIP-858).
 
 use super::crash::end_load;
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -14,21 +13,22 @@ use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The number of takeovers: there and back, twice.
+/// The number of times that one broker implementation takes over from the other: two round trips.
 const MIGRATION_COUNT: u32 = 4;
 /// The load in records per second. All records are read back at the end.
 const RECORDS_PER_SECOND: &str = "3000";
 /// The partition count of the topic under load, enough to use both log directories.
 const LOAD_PARTITIONS: &str = "6";
-/// Configs that make Kafka compact promptly and checkpoint its high watermarks and log start offsets as often.
+/// Configs that make Kafka compact logs promptly and frequently checkpoint its high watermarks and log start offsets.
 const FAST_COMPACTION_CONFIGS: [(&str, &str); 4] = [
     ("log.cleaner.backoff.ms", "100"),
     ("log.cleaner.min.cleanable.ratio", "0.01"),
     ("log.segment.bytes", "1048576"),
     ("num.partitions", "1"),
 ];
-/// Commands that create the data before the first takeover. The group has no members. Record timestamps are years old,
-/// and retention is longer than that.
+/// Commands that create the test data before the first broker takeover. The group that they create has committed
+/// offsets but no members. The records have timestamps that are years old, so retention is set long enough to keep
+/// them.
 const SETUP_COMMANDS: &[&str] = &[
     "create load 6 retention.ms=-1",
     "create configured 3 retention.ms=999999999999 max.message.bytes=7654321",
@@ -48,7 +48,8 @@ const STATE_QUERIES: &[&str] = &[
     "list made-",
 ];
 
-/// Starts with the broker under test and alternates with Kafka. If Kafka is under test, it takes over from itself.
+/// Repeatedly kills the broker under load and restarts its data with the other implementation, alternating between the
+/// broker under test and Kafka. If Kafka is itself under test, it takes over its own data.
 pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = FAST_COMPACTION_CONFIGS
         .iter()
@@ -57,8 +58,9 @@ pub(super) fn killed_under_load(context: &ScenarioContext<'_>) -> Result<(), Tes
     let mut node = plan.start(context)?;
     let mut java = client(context, &node)?;
     run_commands(&mut java, SETUP_COMMANDS)?;
-    // After an unclean shutdown, Kafka knows only each producer's last batch. It rejects a retry of an earlier batch as
-    // out of order, and the Java producer then resends it under a new epoch. So allow only one request in flight.
+    // Allow only one request in flight, to avoid duplicates. After an unclean shutdown, Kafka knows only each
+    // producer's last batch. It rejects a retry of an earlier batch as out of order, and the Java producer then resends
+    // that batch under a new epoch.
     context.java(|java| java.peer(&["load-start", &node.address, "load", LOAD_PARTITIONS, RECORDS_PER_SECOND, "1"]))?;
     let mut seen = PreMigrationState { query_results: query_state(&mut java)?, log_dirs: BTreeMap::new() };
     for round in 0..MIGRATION_COUNT {
@@ -187,7 +189,8 @@ fn apply_changes(java: &mut TablePeer, round: u32) -> Result<(), TestError> {
 fn await_compacted(java: &mut TablePeer) -> Result<(), TestError> {
     let until = now() + CLIENT_DEADLINE;
     loop {
-        // The active segment is not compacted. An append after `segment.ms` rolls a new one.
+        // Append more records to roll the segment, because the active segment is never compacted. The first append
+        // after `segment.ms` has elapsed starts a new segment.
         let more = run_commands(
             java,
             &["send compacted partition=0;key=roll;value=x", "digest compacted 1", "offsets compacted 0"],

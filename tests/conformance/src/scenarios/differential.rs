@@ -10,7 +10,8 @@ use std::time::Duration;
 
 /// The name of the test that runs the steps.
 const TEST: &str = "every_api_and_version_responds_as_kafka_does";
-/// The timeout. Kafka never responds to some requests, and the test may need to be compiled.
+/// The timeout for the whole test. It is long because the test waits for some requests that Kafka never responds to,
+/// and may need to be compiled first.
 const DEADLINE: Duration = Duration::from_secs(900);
 
 pub(super) fn all_apis_match_transcript(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -23,13 +24,13 @@ pub(super) fn all_apis_match_transcript(context: &ScenarioContext<'_>) -> Result
     };
     let output =
         run(test().env_remove("THALWEG_DIFFERENTIAL_RECORD").env(variable, &node.address), DEADLINE)?.stdout_text();
-    // A filter that matches no test also exits successfully.
+    // Check that the test really ran, because `cargo test` also succeeds when its filter matches no test.
     ensure(output.contains(" 1 passed"), || format!("{TEST} did not run: {output}"))?;
     node.stop()
 }
 
-/// Runs the steps against both brokers. Returns the page's requests section, and an error if there are unexplained
-/// differences.
+/// Runs the differential test's requests against Thalweg and Kafka. Returns the requests section of the differences
+/// page, and an error if any difference is unexplained.
 pub(crate) fn compare_brokers(context: &ScenarioContext<'_>) -> Result<(String, Result<(), TestError>), TestError> {
     let (kafka, ours) =
         (start_fresh_broker(context, BrokerKind::Kafka)?, start_fresh_broker(context, BrokerKind::Thalweg)?);

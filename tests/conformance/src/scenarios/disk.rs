@@ -21,7 +21,7 @@ const DUMP_ERROR_PHRASES: &[&str] = &[
     "cannot",
     "unexpected",
 ];
-/// Small segments and a dense index, so that there is something to check.
+/// A small segment size, so that the test data spans several segments and index files.
 const SEGMENT_BYTES: &str = "segment.bytes=1048576";
 const INDEX_INTERVAL_BYTES: &str = "index.interval.bytes=1024";
 
@@ -247,7 +247,7 @@ fn parse_thalweg_dump(dumped: &str, suffix: &str) -> Vec<Vec<i64>> {
     dumped.lines().filter(|line| line.starts_with(start)).map(entry).collect()
 }
 
-/// Extracts the corresponding numbers from DumpLogSegments output.
+/// Extracts the same identifying numbers as [`parse_thalweg_dump`] from the output of Kafka's DumpLogSegments.
 fn parse_kafka_dump(dumped: &str, suffix: &str) -> Vec<Vec<i64>> {
     let (start, labels): (&str, &[&str]) = match suffix {
         ".log" => ("baseOffset: ", &[" position: ", "baseOffset: ", "lastOffset: "]),
@@ -285,7 +285,7 @@ mod tests {
     use super::{parse_kafka_dump, parse_thalweg_dump};
 
     #[test]
-    fn both_dump_formats_parse_to_same_numbers() {
+    fn thalweg_and_kafka_dump_output_parse_to_same_offsets_and_positions() {
         let ours = "batch at 174: offsets 3..11, 9 records, 330 bytes, epoch 1, none\n  3 2026: key \"offset 1\"\n";
         let theirs = "Dumping x\nbaseOffset: 3 lastOffset: 11 count: 9 isControl: false position: 174 CreateTime: 1\n";
         assert_eq!(parse_thalweg_dump(ours, ".log"), [[174, 3, 11]]);

@@ -14,8 +14,8 @@ use conformance::wire::connect;
 /// The number of sequential acks=all requests.
 const REQUESTS: u32 = 60;
 
-/// Returns the number of group commits that the requests to `topic` caused. The node's own records cause some too, but
-/// far fewer.
+/// Sends acks=all requests to `topic` and returns the number of group commits (batched fsyncs) that they caused. The
+/// node's internal records also cause a few, which are included in the count.
 fn count_group_commits(address: &str, metrics: &str, topic: &str) -> Result<f64, TestError> {
     let so_far = || Ok::<_, TestError>(sum_samples(&get(metrics, "/metrics")?.1, &["thalweg_commits_total"]));
     let before = so_far()?;

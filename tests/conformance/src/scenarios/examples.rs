@@ -25,8 +25,8 @@ const SETUP_COMMANDS: [&str; 10] = [
 ];
 /// The error returned to unauthenticated clients.
 const UNAUTHENTICATED_ERROR: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
-/// Examples that need a different cluster, with the error expected from this single-node cluster without
-/// authentication.
+/// The help examples that cannot succeed on this single-node cluster without authentication, each with the error that
+/// it must print.
 const EXPECTED_FAILURES: [(&str, &str); 12] = [
     ("thalweg cluster drain 3", "broker 3 does not exist"),
     ("thalweg cluster drain 3 --execute", "broker 3 does not exist"),
@@ -78,8 +78,8 @@ impl Shell {
     }
 }
 
-/// Runs all examples: first those that need a cluster, then those that read the stopped node's files, then those that
-/// start a server.
+/// Runs every example from the commands' help text, in three groups: examples that need a running cluster, examples
+/// that read the stopped node's files, and examples that start a server.
 pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("the examples only apply to Thalweg".to_owned()));

@@ -45,7 +45,8 @@ const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
     ("cut-2/leader-epoch-checkpoint", "", EPOCH_AT_FIRST_BATCH_REASON),
 ];
 
-/// Small segments and a dense index, so that there is something to compare.
+/// The commands to run against each broker. The topics use small segments and a short index interval, so that there are
+/// several segments and index entries to compare.
 const WORKLOAD: &[&str] = &[
     "create plain 2 segment.bytes=1048576 index.interval.bytes=1024 retention.ms=-1",
     "create codecs 1 index.interval.bytes=64 retention.ms=-1",
@@ -89,7 +90,7 @@ pub(super) fn same_workload_writes_same_files(context: &ScenarioContext<'_>) -> 
     let differ = describe_differences(&without_known_differences(&kafkas), &without_known_differences(&ours));
     ensure(differ.is_empty(), || format!("{} files differ:\n    {}", differ.len(), differ.join("\n    ")))?;
     let lines: usize = ours.values().map(Vec::len).sum();
-    // Guard against a vacuous comparison.
+    // Check that the expected files exist, so that the comparison cannot pass just because both sides are empty.
     for part in ["plain-0/00000000000000000003.log", ".timeindex", "idempotent-0/00000000000000000003.snapshot"] {
         ensure(ours.keys().any(|name| name.contains(part)), || format!("no {part}: {:?}", ours.keys()))?;
     }
@@ -175,9 +176,9 @@ fn unix_ms() -> Result<u64, TestError> {
     Ok(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Masks the timestamps in a producer's line, after checking that each is within `time_range`. Kafka stores the timestamp of
-/// the producer's last record. Thalweg stores the time at which it received that record, so it does not expire
-/// producers of old records.
+/// Checks that each timestamp in one line of a producer snapshot dump is within `time_range`, and then masks it. The
+/// values differ by design: Kafka stores the timestamp of the producer's last record, while Thalweg stores the time at
+/// which it received that record, so that a producer does not expire merely because its records have old timestamps.
 fn mask_timestamps(line: &mut String, time_range: &RangeInclusive<u64>) -> Result<(), TestError> {
     for name in TIMESTAMP_LABELS {
         let Some(at) = line.find(name).map(|at| at + name.len()) else { continue };
@@ -249,7 +250,8 @@ fn files(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Files, TestError>
     Ok(files)
 }
 
-/// Returns a text file's lines with IDs masked, sorted if their order comes from a map. Returns `None` for other files.
+/// Returns the lines of a text file with IDs masked. Sorts the lines if the broker writes them in hash map order.
+/// Returns `None` if the file is not one of the known text files.
 fn read_masked_text(path: &Path, name: &str) -> Result<Option<Vec<String>>, TestError> {
     let text_suffixes = ["checkpoint", "partition.metadata", "meta.properties", ".kafka_cleanshutdown"];
     if !text_suffixes.iter().any(|text_suffixes| name.ends_with(text_suffixes)) {
@@ -335,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ids_are_masked() {
+    fn mask_ids_replaces_ids_and_leaves_other_values_unchanged() {
         assert_eq!(mask_ids("topic_id: abc_-1"), "topic_id: <id>");
         assert_eq!(
             mask_ids("| offset: 5 CreateTime: 1 payload: {\"topicId\":\"x\",\"a\":1}"),

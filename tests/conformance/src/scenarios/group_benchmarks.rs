@@ -94,8 +94,8 @@ fn send_for_all_members(
 
 fn join(member: &Member) -> Vec<u8> {
     let timeouts = [30_000_i32.to_be_bytes(), 60_000_i32.to_be_bytes()].concat();
-    // A subscription to topic `t` whose user data changes in each generation. The change triggers a rebalance,
-    // whichever member joins first.
+    // A subscription to topic `t`. Its user data changes in each generation, so that the first JoinGroup triggers a
+    // rebalance no matter which member sends it.
     let user_data = bytes(&member.generation.to_be_bytes());
     let subscription = [&[0, 0, 0, 0, 0, 1][..], &string("t"), &user_data].concat();
     let protocol = [&1_i32.to_be_bytes()[..], &string("range"), &bytes(&subscription)].concat();
@@ -174,10 +174,11 @@ fn await_coordinator(node: &Node) -> Result<(), TestError> {
     }
 }
 
-/// A rebalance takes two requests per member, with no waiting except for the other members. A heartbeat costs about as
-/// much as the smallest request.
+/// Measures a group with many members. A rebalance must take only two requests per member, and a member must wait only
+/// for the other members. A heartbeat must cost about as much CPU time as ApiVersions, the cheapest request.
 pub(super) fn many_members(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    // With Kafka's default backlog of 50, a member whose SYN is dropped starts a second late.
+    // Raise the listen backlog. With Kafka's default of 50, some SYN packets are dropped, and the affected members
+    // connect a second late.
     let plan = super::groups::plan(context)?.with_config("socket.listen.backlog.size", "1024");
     let node = plan.with_config("group.initial.rebalance.delay.ms", "1000").start(context)?;
     await_coordinator(&node)?;

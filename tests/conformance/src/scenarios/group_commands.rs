@@ -83,7 +83,8 @@ fn listed_type(listed: &str, group_type: &str) -> String {
     if listed.contains(&format!("\"{capital}\"")) { capital } else { group_type.to_owned() }
 }
 
-/// Without members, checks that offsets are reset as requested and that lag matches the records.
+/// Checks, on a group that has no members, that offsets are reset as requested and that the reported lag matches the
+/// unread records.
 fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) -> Result<(), TestError> {
     let reset =
         |strategy: &[&str]| cli.stdout(&[&["group", "reset-offsets", group, "--output", "json"], strategy].concat());
@@ -109,7 +110,7 @@ fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) ->
         &described,
         &[next, "\"next\":{\"offset\":100,\"timestamp_ms\":1700000002000}", "\"deleted_unread\":0"],
     )?;
-    // Records that were deleted before being read have no time lag.
+    // No time lag is reported for unread records that have already been deleted.
     let offsets_file = context.path("cut-group.json");
     let json = format!(r#"{{"partitions": [{{"topic": "{group}", "partition": 0, "offset": 250}}], "version": 1}}"#);
     std::fs::write(&offsets_file, json).context(offsets_file.display())?;

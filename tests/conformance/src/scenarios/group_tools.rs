@@ -23,7 +23,7 @@ pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Resu
             .with_config("offsets.topic.num.partitions", "1")
             .with_config("group.consumer.min.heartbeat.interval.ms", "100")
             .with_config("group.consumer.heartbeat.interval.ms", "100")
-            // Target assignment computation must not depend on timing.
+            // Compute each target assignment immediately, so that the records written do not depend on timing.
             .with_config("group.consumer.assignment.interval.ms", "0");
         let node = plan.start(context)?;
         context.java(|java| java.peer(&["group-script", &node.address]))?;
@@ -66,9 +66,10 @@ fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Ve
         }));
     }
     records.retain(|line| !is_repeated_waiting_heartbeat(line));
-    // During a migration, the order of heartbeats depends on timing, so for that group only compare the order within
-    // each record type. Also drop the records of members that wait for unreleased partitions, which are written only if
-    // the member heartbeats in the meantime.
+    // For the group that migrates between protocols, the order of heartbeats depends on timing, so only compare the
+    // order of its records within each record type. Also drop the records of members that are waiting for another
+    // member to release partitions, because these records are only written if the member happens to heartbeat while it
+    // waits.
     let (mut migration, mut records): (Vec<String>, Vec<String>) =
         records.into_iter().partition(|line| line.contains(MIGRATION));
     migration.retain(|line| !line.contains(UNRELEASED_STATE));
@@ -82,14 +83,15 @@ fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Ve
     Ok(records)
 }
 
-/// A substring of every record key of the migrating group, whatever the key's field for the group ID is called.
+/// A substring that identifies the record keys of the group named `migrating`. It omits the field name, because the
+/// group ID field has different names in different record types.
 const MIGRATION: &str = ":\"migrating\"";
 
 /// `UNRELEASED_PARTITIONS` in a member's current assignment.
 const UNRELEASED_STATE: &str = "\"state\":2";
 
-/// Returns whether a record comes from a repeated heartbeat of a member that is waiting for unreleased partitions.
-/// Unlike the first such record, these depend on heartbeat timing.
+/// Returns whether a record was written for a repeated heartbeat of a member that is waiting for another member to
+/// release partitions. The first such heartbeat always writes a record, but the number of repeats depends on timing.
 fn is_repeated_waiting_heartbeat(line: &str) -> bool {
     let epoch = line.split_once("\"memberEpoch\":").and_then(|(_, rest)| rest.split(',').next());
     epoch.is_some_and(|epoch| line.contains(&format!("\"previousMemberEpoch\":{epoch},{UNRELEASED_STATE}")))
@@ -144,8 +146,8 @@ fn split_json_array(text: &str) -> (Vec<&str>, &str) {
 
 /// Returns the position, length and replacement of the next timestamp or ID.
 fn find_timestamp_or_id(text: &str) -> Option<(usize, usize, &'static str)> {
-    // A hash may be negative, and its sign is as random as its digits. The -1 of an absent timestamp is too short to
-    // match.
+    // Include a leading minus sign in the match, because a hash may be negative and its sign varies between runs too. A
+    // timestamp of -1 (absent) has too few digits to match, so it stays unmasked.
     let number = |at: usize| {
         let sign = usize::from(text[at..].starts_with('-'));
         sign + text[at + sign..].bytes().take_while(u8::is_ascii_digit).count()
@@ -160,7 +162,7 @@ fn find_timestamp_or_id(text: &str) -> Option<(usize, usize, &'static str)> {
     let topic = "\"topicId\":\"";
     let topic_id = text.match_indices(topic).map(|(at, _)| at + topic.len()).find(|at| !text[*at..].starts_with("I\""));
     let topic_id = topic_id.map(|at| (at, text[at..].find('"').unwrap_or(0), "I"));
-    // KIP-848 member IDs have no dashes.
+    // Recognize KIP-848 member IDs by their length of 22 characters, because they are not in the dashed UUID format.
     let member = "\"memberId\":\"";
     let quoted = |at: usize| text[at..].find('"').unwrap_or(0);
     let member_id = text.match_indices(member).map(|(at, _)| at + member.len()).find(|at| quoted(*at) == 22);
@@ -276,7 +278,7 @@ mod tests {
     use super::{is_repeated_waiting_heartbeat, normalize};
 
     #[test]
-    fn timestamps_and_ids_are_masked() {
+    fn normalize_masks_timestamps_and_ids_in_decoded_records() {
         let line = r#"0 CreateTime: 1790 key: {"group":"g"} payload: {"commitTimestamp":1790,"expireTimestamp":-1,"topicId":"abc_-1"}"#;
         let expected =
             r#"0 CreateTime: T key: {"group":"g"} payload: {"commitTimestamp":T,"expireTimestamp":-1,"topicId":"I"}"#;

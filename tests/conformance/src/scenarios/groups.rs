@@ -20,7 +20,8 @@ const KILL_COUNT: usize = 6;
 /// The API key of ConsumerGroupHeartbeat (KIP-848).
 const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
-/// Returns a plan with fast group formation, and a KIP-848 session timeout as short as that of the classic members.
+/// Returns a broker configuration in which groups form quickly, and in which KIP-848 members have the same short
+/// session timeout as classic members.
 pub(super) fn plan(context: &ScenarioContext<'_>) -> Result<Plan, TestError> {
     let plan = context.plan()?;
     Ok([
@@ -105,7 +106,8 @@ impl Group {
     }
 }
 
-/// For each client, three members join in turn, one leaves and one crashes. Each group must read all records.
+/// For each client library, three members join a group one after another; then one member leaves and another crashes.
+/// Each group must still read all records.
 pub(super) fn join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = plan(context)?.start(context)?;
     let flavours = client_variants(context, supports_consumer_protocol(&node)?)?;
@@ -155,8 +157,8 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
     start_load(context, &node)?;
     for round in 0..KILL_COUNT {
         groups.iter_mut().try_for_each(|group| group.join(context, &node))?;
-        // The number of acknowledgements determines whether the kill occurs before, during or after the rebalance that
-        // the new member triggered.
+        // Vary the number of acknowledgements to wait for, so that the kill occurs before, during or after the
+        // rebalance that the new member triggered.
         context.java(|java| java.peer(&["load-await", &(40 + 130 * (round % 3)).to_string(), "240"]))?;
         node.kill()?;
         node = plan.start(context)?;
@@ -183,8 +185,9 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
     node.stop()
 }
 
-/// Members of different clients and both protocols share one group under load. The group is upgraded when the first
-/// KIP-848 member joins and downgraded when the last one leaves. One of them crashes in between.
+/// Members from different client libraries, using both the classic and the KIP-848 protocol, share one group under
+/// load. The group is upgraded when the first KIP-848 member joins and downgraded when the last one leaves. One member
+/// crashes between the upgrade and the downgrade.
 pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = plan(context)?.start(context)?;
     let all = client_variants(context, true)?;
@@ -228,8 +231,8 @@ fn groups_of_type(context: &ScenarioContext<'_>, address: &str, kind: &str) -> R
     context.java(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))
 }
 
-/// Kafka takes over the data directory while KIP-848 members are running, then hands it back. Each broker recovers the
-/// assignments from the log, so members keep their partitions and continue reading.
+/// Switches the data directory to Kafka and back while KIP-848 members are running. Each broker recovers the
+/// assignments from the log, so the members must keep their partitions and continue reading.
 pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let first = plan(context)?;
     // The first start formats the directory. After that, the node uses the ports that both brokers share.

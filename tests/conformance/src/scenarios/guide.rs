@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The pages in reading order. Each builds on the state that the earlier ones created.
+/// The guide's pages in reading order. Each page relies on the cluster state that the earlier pages created.
 const PAGES: [&str; 17] = [
     "start.md",
     "quickstart.md",
@@ -37,19 +37,21 @@ const PAGES: [&str; 17] = [
     "migrate-node.md",
     "tutorial.md",
 ];
-/// Configs that make the reader a super user, so that the pages on ACLs can be followed.
+/// Configs that enable the authorizer and make the test's user a super user, so that the commands in the guide's ACL
+/// pages work.
 pub(super) const AUTHORIZER_CONFIGS: [&str; 2] =
     ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
 /// A page that runs its own node, starting at its `sh node` block.
 const SECURITY: &str = "security.md";
 /// A page whose commands are for three machines.
 const CLUSTER: &str = "cluster.md";
-/// Kinds of blocks that need a dedicated machine. `cargo xtask package --try` runs them on a fresh Debian.
+/// The code block types in the guide whose commands need a machine of their own. `cargo xtask package --try` runs these
+/// blocks on a fresh Debian system.
 const DEDICATED_HOST_BLOCKS: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
 /// Kinds of blocks that are shown and not run.
 const DISPLAY_ONLY_BLOCKS: [&str; 3] = ["text", "properties", "csharp"];
 
-/// A simulated reader, with the node addresses that replace those in the pages.
+/// Runs the guide's commands as a reader would, replacing the addresses in the pages with those of the test node.
 struct Reader<'s> {
     ctx: &'s ScenarioContext<'s>,
     path: String,

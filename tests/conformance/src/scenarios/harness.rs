@@ -7,14 +7,15 @@ use conformance::watchdog::Watchdog;
 use std::process::Command;
 use std::time::Duration;
 
-/// The number of producers that log in the shared JVM, as a failed scenario might leave behind.
+/// The number of producers that keep writing log output in the shared JVM, like clients that a failed scenario left
+/// behind.
 const CLIENTS: usize = 12;
-/// The number of commands sent in the meantime. When client logs still leaked into responses, 120 were enough to show
-/// it.
+/// The number of commands to send while the producers are logging. Before the fix, 120 commands were enough to make
+/// client log output appear in a response.
 const COMMAND_COUNT: usize = 1_500;
 
-/// A dozen producers try to reach an unreachable broker and log each attempt. Every concurrent command must get its own
-/// response, without their log output.
+/// Starts a dozen producers in the shared JVM that log every failed attempt to reach a broker. Each command sent
+/// meanwhile must get its own response, with none of the producers' log output in it.
 pub(super) fn responses_exclude_client_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let dead_address = format!("127.0.0.1:{}", context.port());
     context.java(|java| {

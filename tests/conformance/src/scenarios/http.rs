@@ -14,8 +14,8 @@ use std::process::Command;
 /// The maximum number of polls, each of 100 ms. A member takes 500 ms to join its group.
 const MAX_POLLS: usize = 100;
 
-/// A REST consumer joins its group even though each request times out first, and records can be produced to a topic
-/// that was deleted and re-created.
+/// Checks two cases of state that outlives an HTTP request. A REST consumer must join its group even though each of its
+/// requests times out before the join completes. Producing must still work after the topic was deleted and re-created.
 pub(super) fn operations_outlive_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
@@ -322,7 +322,7 @@ fn check_openapi_documents(
     for (path, methods) in document["paths"].as_object().into_iter().flatten() {
         for method in methods.as_object().into_iter().flatten().map(|(method, _)| method.to_ascii_uppercase()) {
             if path.ends_with("/records") && method == "GET" && path.starts_with("/v3") {
-                // This endpoint streams forever, and was tested above.
+                // Skip this endpoint: its response never ends, and the server-sent events test already covers it.
                 continue;
             }
             let path = path.replace("{cluster}", cluster).replace("{topic}", "rides").replace("{partition}", "0");

@@ -36,8 +36,8 @@ pub(super) fn batch_larger_than_fetch_limit(context: &ScenarioContext<'_>) -> Re
     node.stop()
 }
 
-/// A node limited to 500 open files shuts down cleanly with 150 dirty partitions, because it flushes them, with several
-/// files each, in groups.
+/// A node limited to 500 open files must shut down cleanly with 150 partitions that have unflushed data. Each partition
+/// has several files, so the node must flush a few partitions at a time.
 pub(super) fn shutdown_with_low_fd_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let (binary, thalweg) = (external_tools::kcat()?, external_tools::thalweg()?);
     let mut command = Command::new("sh");
@@ -55,7 +55,7 @@ pub(super) fn shutdown_with_low_fd_limit(context: &ScenarioContext<'_>) -> Resul
     ensure(status.success(), || format!("the node exited with {status} after SIGTERM"))
 }
 
-/// A fetch at the log end with a wait of minutes returns as soon as a record arrives.
+/// A fetch at the log end offset with a maximum wait of several minutes must return as soon as a record arrives.
 pub(super) fn long_poll_fetch(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let binary = external_tools::kcat()?;
     let node = context.plan()?.start(context)?;
@@ -116,12 +116,14 @@ pub(super) fn idle_connections(context: &ScenarioContext<'_>) -> Result<(), Test
     let pause = Duration::from_millis(300);
     idle.set_read_timeout(Some(pause)).context("read timeout")?;
     let (until, mut last_request_at) = (now() + CLIENT_DEADLINE, now());
-    // While the idle connection is open, its read timeout paces the requests on the active one.
+    // Each check for a close blocks until the idle connection's read timeout, which spaces out the requests on the
+    // active connection.
     while expect_close(&mut idle).is_err() {
         ensure(now() < until, || "the idle connection was not closed".to_owned())?;
         let before = std::mem::replace(&mut last_request_at, now());
         if let Err(error) = api_versions(&mut busy) {
-            // On a loaded machine, the pause may have exceeded the idle timeout.
+            // On a loaded machine, the gap between two requests may have exceeded the idle timeout. The node was then
+            // right to close the connection.
             ensure(now() - before >= idle_max, || format!("an active connection was closed: {error:?}"))?;
             busy = connect(&node.address)?;
         }
@@ -139,7 +141,7 @@ pub(super) fn connections_per_ip(context: &ScenarioContext<'_>) -> Result<(), Te
             open.push(stream);
         }
     }
-    // Kafka counts its own connections between broker and controller, too.
+    // Allow a range, because Kafka also counts its own broker-to-controller connections toward the limit.
     ensure((10..=20).contains(&open.len()), || {
         format!("{} of 40 connections were served; the limit is 20", open.len())
     })?;

@@ -157,12 +157,14 @@ pub(super) fn kafka_starts_on_auto_formatted_dir(context: &ScenarioContext<'_>) 
     if plan.kind == BrokerKind::Thalweg {
         await_metadata_segment_deleted(context, &plan)?;
     }
-    // A change of listener ports must not confuse the node either. From here on, the ports come from the config file.
+    // From here on, the listener ports come from the config file, so this also checks that the node starts with
+    // different ports than before.
     migrate_and_roll_back(context, plan)
 }
 
-/// Kafka starts on a directory that only `thalweg storage format` has written: a dynamic quorum of one voter, with the
-/// default features and with those of an older release.
+/// Kafka must start on a directory that `thalweg storage format` created and no broker has used yet. The directory is
+/// formatted as a dynamic quorum with one voter, once with the default feature levels and once with those of an older
+/// release.
 pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka && external_tools::thalweg().is_err() {
         return Err(TestError::Skipped("`thalweg` is not built".to_owned()));
@@ -186,7 +188,8 @@ pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_
     Ok(())
 }
 
-/// Both brokers share a directory created by the tested broker's `storage format`, using Kafka's options.
+/// Formats a directory with the storage tool of the broker under test, using Kafka's command-line options, and checks
+/// that both brokers can use the directory.
 pub(super) fn storage_format(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.plan()?.with_config_file();
     plan.format(context, &[])?;

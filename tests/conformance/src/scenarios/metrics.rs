@@ -9,7 +9,8 @@ use conformance::wire::{api_versions, connect, is_leader};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// The number of connections in S49: more than are served concurrently.
+/// The number of half-open connections in attack S49. It exceeds the number of connections that the HTTP listener
+/// serves concurrently.
 const HALF_OPEN_CONNECTIONS: usize = 100;
 
 /// Sends a GET request and returns the status line and body.
@@ -137,8 +138,9 @@ pub(super) fn full_log_dirs(context: &ScenarioContext<'_>) -> Result<(), TestErr
     Ok(())
 }
 
-/// Partial requests, megabyte requests and non-GET requests change nothing and do not block a scraper for long.
-pub(super) fn s49_hostile_scrapers(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+/// Sends partial requests, megabyte-sized requests and non-GET requests to the metrics listener. They must have no side
+/// effects and must not block a real scraper for long.
+pub(super) fn hostile_scrapers(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let http = reserve_address(context)?;
     let node = context.plan()?.with_config("thalweg.metrics.listen", &http).start(context)?;

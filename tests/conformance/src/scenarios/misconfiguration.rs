@@ -72,11 +72,13 @@ pub(super) fn wrong_cluster_id(context: &ScenarioContext<'_>) -> Result<(), Test
     )
 }
 
-/// The Raft thread panics rather than truncate committed records, and the broker must then exit. It used to keep
-/// running without that thread.
+/// Reformats the only controller while a broker is running. The broker's Raft thread panics rather than truncate
+/// committed metadata records, and the whole broker must then exit. Regression test: the broker used to keep running
+/// without that thread.
 pub(super) fn controller_reformatted(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let pair = ControllerAndBroker::start(context)?;
-    // This many records keep the broker's log longer than the new controller's, however late it fetches.
+    // Create enough metadata records that the broker's metadata log stays longer than the reformatted controller's log,
+    // however late the broker fetches.
     pair.cli.stdout(&["topic", "create", "t", "--partitions", "200"])?;
     pair.controller.kill()?;
     std::fs::remove_dir_all(&pair.plan.data).context("removing the controller's data")?;

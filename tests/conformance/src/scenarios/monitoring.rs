@@ -22,7 +22,7 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     }
     let bin = external_tools::prometheus()?;
     let metrics = reserve_address(context)?;
-    // The alert about restarts has data only on a node that runs a service.
+    // Enable the Schema Registry, because the alert about service restarts only has data on a node that runs a service.
     let plan = context.plan()?.with_config("thalweg.schema.registry.listen", &reserve_address(context)?);
     let node = plan.with_config("thalweg.metrics.listen", &metrics).start(context)?;
     let cli = Cli { binary: thalweg_binary(context)?, address: node.address.clone() };

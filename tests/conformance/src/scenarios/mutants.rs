@@ -1,8 +1,8 @@
-//! Mutation tests of the harness: with a broker that has one specific fault, each client's table row must fail for that
-//! reason and at that step.
-//!
-//! The proxy injects the faults (`tests/conformance/src/proxy.rs`), except for the wrong hash, which is a client with
-//! another partitioner. As a control, all clients must pass the same rows through a fault-free proxy.
+//! Mutation tests of the conformance harness. Each test gives the broker one specific fault, and checks that a row of
+//! the scenario table then fails for every client, at the expected step and for the expected reason.
+//! A proxy injects the faults (`tests/conformance/src/proxy.rs`). The exception is the wrong partitioner hash, which
+//! uses clients configured with a different partitioner. As a control, all clients must pass the same rows through a
+//! proxy that injects no fault.
 
 use super::table;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
@@ -91,7 +91,8 @@ impl ProxiedNode {
         Ok(())
     }
 
-    /// Checks that the row fails for every family, with a message that contains all of `intended`.
+    /// Checks that a scenario table row fails for every given client library, with a message that contains all strings
+    /// in `intended`.
     fn expect_row_fails(
         &self,
         context: &ScenarioContext<'_>,
@@ -126,7 +127,8 @@ pub(super) fn no_fault(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     broken.node.stop()
 }
 
-/// The control for the stripped producer IDs mutant: responses are also dropped, but retries are deduplicated.
+/// The control case for the test that strips producer IDs. The proxy drops Produce responses here too, but it keeps the
+/// producer IDs, so the broker deduplicates the retries and the row passes.
 pub(super) fn lost_responses(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::LostResponses)?;
     let mut peers = broken.start_clients(context, CLIENT_FAMILIES, &[])?;
@@ -154,7 +156,8 @@ pub(super) fn dropped_headers(context: &ScenarioContext<'_>) -> Result<(), TestE
     broken.node.stop()
 }
 
-/// The first fetched records come from partition 0.
+/// The proxy answers every fetch with the records of the first fetch, which come from partition 0. Reading partition 1
+/// must therefore fail the row.
 pub(super) fn replayed_records(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::ReplayedRecords)?;
     let intended = ["`read $t 1 ", "line 1: `record 1 0 key=~ value=a ", "where `record 1 0 key=~ value=b "];
@@ -169,7 +172,8 @@ pub(super) fn lost_commit(context: &ScenarioContext<'_>) -> Result<(), TestError
     broken.node.stop()
 }
 
-/// The Node client is excluded because it does not verify CRCs.
+/// The proxy corrupts the CRC of fetched batches, and each client must report `CORRUPT_MESSAGE`. The Node client is
+/// excluded because it does not verify CRCs.
 pub(super) fn wrong_crc(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::WrongCrc)?;
     let families = ["java", "librdkafka", "go", "kafka-python"];
@@ -202,7 +206,9 @@ pub(super) fn offsets_off_by_one(context: &ScenarioContext<'_>) -> Result<(), Te
     broken.node.stop()
 }
 
-/// librdkafka's default partitioner uses CRC-32, and the Node client's handles the sign of murmur2 differently.
+/// The murmur2 partitioning row must fail for clients that hash keys differently from the Java client. librdkafka's
+/// default partitioner uses CRC-32, and the Node client's default partitioner handles the sign of the murmur2 hash
+/// differently.
 pub(super) fn wrong_partitioner_hash(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::NoFault)?;
     let row = "keys_choose_partitions_as_murmur2_does";
@@ -246,7 +252,7 @@ fn generation(broken: &ProxiedNode) -> Result<(), TestError> {
     let mut commit = member.clone();
     commit.extend((-1_i64).to_be_bytes());
     commit.extend([0, 0, 0, 1]);
-    // The only topic that is certain to exist.
+    // Commit an offset for `__consumer_offsets`, because it is the only topic that is certain to exist.
     commit.extend(text("__consumer_offsets"));
     commit.extend([0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 0xFF, 0xFF]);
     let response = send_request(&mut stream, HEARTBEAT, 0, &member)?;

@@ -105,8 +105,8 @@ pub(super) fn warns_about_no_op_configs(context: &ScenarioContext<'_>) -> Result
     node.stop()
 }
 
-/// Regression test: a single node also opened the next port, for a controller listener that no node uses. A data
-/// directory from a node with such a listener must start without it.
+/// Regression test: a standalone node also listened on the next port number, for a controller listener that nothing
+/// used. Also checks that a data directory written by a node with that listener still starts without it.
 pub(super) fn single_node_opens_one_port(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let before = context.plan()?.with_config_file();
@@ -260,7 +260,7 @@ pub(super) fn changes_are_logged(context: &ScenarioContext<'_>) -> Result<(), Te
         (&["topic", "delete", "rides"], "deleted topic rides"),
     ] {
         cli.stdout(words)?;
-        // Retention is time-based, so its log line names no client.
+        // Retention is triggered by time and not by a request, so its log line does not name a client.
         let is_logged = |line: &str| {
             line.contains(expected) && (words[0] == "produce" || line.contains("thalweg-cli at 127.0.0.1"))
         };

@@ -1,4 +1,4 @@
-//! A node's services authorize each request as the user and the host that it came from.
+//! Tests that a node's built-in services authorize each request with the user and host of the original client.
 
 use super::commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -83,7 +83,8 @@ impl Node {
         )
     }
 
-    /// Stops the node, and checks that for each list of words the audit log has a denial that contains them all.
+    /// Stops the node and checks its audit log. For each list of words in `denials`, the log must have a denial entry
+    /// that contains all of those words.
     fn stop_and_check_audit_log(self, denials: &[&[&str]]) -> Result<(), TestError> {
         let status = self.process.terminate(CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("the node exited with {status}"))?;
@@ -138,7 +139,8 @@ pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Tes
     ] {
         node.expect_status(status, (user, CLIENT_HOST), &format!("{method} {}/{path}", node.registry), &body)?;
     }
-    // SQL must not reveal a schema either: not by its ID, and not through a reference.
+    // An unauthorized user must not be able to read a schema through SQL either, whether by schema ID or through a
+    // schema reference.
     let record = r#"{"type":"record","name":"Ride","fields":[{"name":"secret","type":"Secret"}]}"#;
     let register = format!("POST {}/subjects/rides-Ride/versions", node.registry);
     node.admin("acl allow alice describe --topic rides-Ride")?;
@@ -176,7 +178,8 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
     ] {
         node.sql(status, user, &statement)?;
     }
-    // A user's statements have a quota, so large types cannot keep others from creating queries.
+    // Each user has a quota for the size of stored statements, so one user's large type definitions cannot prevent
+    // other users from creating queries.
     let large = |n: usize| format!("CREATE TYPE t{n} AS STRUCT<{} INT>;", "f".repeat(100_000));
     (0..41).try_for_each(|n| node.sql(200, ALICE, &large(n)).map(drop))?;
     node.sql(403, ALICE, &large(41))?;

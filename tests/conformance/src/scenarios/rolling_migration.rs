@@ -1,10 +1,11 @@
 //! Rolling migration in a mixed cluster: Apache Kafka nodes are replaced by Thalweg and back, one at a time, while
 //! clients of every kind keep running (`java/Bystanders.java`).
-//!
-//! Each node keeps its ID, ports and log directory, and all nodes are also controllers. `thalweg migrate` names the
-//! next node. A Kafka broker takes ten CPU seconds to start, so by default only one of three nodes is switched to Kafka
-//! and back. With `THALWEG_MIGRATION_KILLS`, all nodes start as Kafka. They are restarted once for a baseline of the
-//! pauses, then migrated and rolled back, and finally that many are killed and restarted as the other implementation.
+//! Each node keeps its ID, ports and log directory, and all nodes are also controllers. `thalweg migrate` tells the
+//! test which node to switch next. A Kafka broker takes ten CPU seconds to start, so by default only one of the three
+//! nodes is switched to Kafka and back.
+//! With `THALWEG_MIGRATION_KILLS=N`, all nodes start as Kafka. They are first restarted once, to measure the client
+//! pauses of an ordinary rolling restart, and then migrated and rolled back. Finally, N times, a node is killed and
+//! restarted as the other implementation.
 
 use super::commands::{Cli, thalweg_binary};
 use conformance::error::{TestError, ensure};
@@ -44,7 +45,8 @@ impl<'s, 'r> Cluster<'s, 'r> {
         let plans: Result<Vec<Plan>, TestError> = kinds.iter().map(plan).collect();
         let plans: Vec<Plan> = Plan::static_cluster(plans?).into_iter().map(Plan::with_fast_startup).collect();
         for plan in &plans {
-            // Thalweg's tool formats for both implementations and needs no JVM.
+            // Format with Thalweg's tool even for a Kafka node: both implementations accept the result, and the tool
+            // needs no JVM.
             plan.migrated_to(BrokerKind::Thalweg).format(ctx, &[])?;
         }
         let child: Result<Vec<ChildProcess>, TestError> = plans.iter().map(|plan| plan.launch(ctx)).collect();
@@ -118,7 +120,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         Ok(())
     }
 
-    /// Prints the longest pause of each client since the last call.
+    /// Prints, for each client, the longest time that it made no progress since the previous call.
     fn report_pauses(&self, event: &str) -> Result<(), TestError> {
         self.await_client_progress("20")?;
         let pauses = self.ctx.java(|java| java.peer(&["bystanders-pauses"]))?;
@@ -132,7 +134,8 @@ impl<'s, 'r> Cluster<'s, 'r> {
     }
 }
 
-/// No record is lost or duplicated, and no group starts over.
+/// Migrates the cluster and rolls it back while clients are running. No record may be lost or duplicated, and no group
+/// may lose its position and start over.
 pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let kills = std::env::var("THALWEG_MIGRATION_KILLS").ok().and_then(|kills| kills.parse::<usize>().ok());
     let first = if kills.is_some() { [BrokerKind::Kafka; 3] } else { [BrokerKind::Thalweg; 3] };

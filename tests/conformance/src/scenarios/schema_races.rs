@@ -24,7 +24,8 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
     }
     let count = std::env::var(COUNT).ok().and_then(|count| count.parse().ok()).unwrap_or(SCHEMAS);
     let registries: Vec<String> = (0..NODES).map(|_| format!("127.0.0.1:{}", context.port())).collect();
-    // The transaction state that grants the right to write must survive the killed node.
+    // A registry's right to write schemas is held in transaction state, so replicate that state to all three nodes to
+    // make it survive the kill.
     let plan = |registry: &String| {
         let plan = context.plan_for(BrokerKind::Thalweg)?.with_args(&["--schema-registry", registry]);
         Ok(plan.with_config("transaction.state.log.replication.factor", "3"))

@@ -176,8 +176,8 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
     ensure(status.success(), || format!("the node exited with {status}"))
 }
 
-/// A topic with schema validation accepts records that reference one of its schemas, even a just-registered one, and
-/// explains why it rejects others.
+/// A topic with schema validation must accept records that reference one of its schemas, even a schema that was only
+/// just registered. It must reject other records with an explanation.
 pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
         return Err(TestError::Skipped("Apache Kafka has no schema validation".to_owned()));

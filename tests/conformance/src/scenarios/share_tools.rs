@@ -33,7 +33,8 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
         tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "3"])?;
         // A reset clears the delivery counts.
         tools.consume(&[], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
-        // The stored start offset is one write behind, but the lag is current.
+        // The start offset shown is still 0, because the persisted value is one write behind. The lag is already up to
+        // date.
         tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "0"])?;
         order("share one workers jobs", "joined")?;
         tools.await_row(&["--list", "--state"], &["workers", "Stable"])?;

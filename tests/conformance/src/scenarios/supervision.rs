@@ -1,4 +1,5 @@
-//! A node runs its services in child processes. Their failures never reach the broker, and they never outlive it.
+//! Tests how a node supervises its services, which run in child processes. A service failure must never affect the
+//! broker, and no service may keep running after the broker exits.
 
 use super::commands::thalweg_binary;
 use super::metrics::{get, reserve_address};
@@ -130,7 +131,8 @@ pub(super) fn services_restart_and_exit_with_node(context: &ScenarioContext<'_>)
         || "a service outlived its node".to_owned(),
         || Ok((!children.into_iter().any(is_running)).then_some(())),
     )?;
-    // The node starts again on a log directory with SQL state in it, and a clean stop waits for its children.
+    // Restart the node on the same log directory, which now contains SQL state. A clean shutdown must wait for the
+    // service processes to exit.
     let node = Node::start(context, "num.partitions=1")?;
     let children = [node.await_up("services", 0)?.0, node.await_up("sql", 0)?.0];
     let status = node.process.terminate(CLIENT_DEADLINE)?;

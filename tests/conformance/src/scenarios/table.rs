@@ -105,7 +105,8 @@ pub(crate) fn plan(plan: Plan) -> Plan {
         .with_config("share.coordinator.state.topic.num.partitions", "1")
 }
 
-/// Runs every row with every available client, then has each client read the shared rows written by the others.
+/// Runs every row of the scenario table with every available client. Then, for rows marked `shared`, each client reads
+/// the topics that the other clients wrote.
 pub(crate) fn collect_outcomes(
     context: &ScenarioContext<'_>,
     kind: BrokerKind,

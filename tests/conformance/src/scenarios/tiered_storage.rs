@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The number of 1 KB records: four segments, each uploaded in two parts.
 const RECORDS: usize = 24_000;
 const SEGMENT_BYTES: u64 = 6_000_000;
-/// A topic name so long that Apache Kafka, whose plugin records the object locations, would upload none of its
-/// segments.
+/// A topic name so long that Apache Kafka would upload none of the topic's segments with a plugin that records object
+/// locations. Thalweg must upload them regardless.
 const TOPIC: &str = "rides-of-all-cities-and-of-all-the-companies-that-we-have-bought-since-2019";
 const STORE: &str = "thalweg-tiers";
 /// The number of bytes that the proxy forwards at a time when it fragments requests.
@@ -28,7 +28,8 @@ const FRAGMENT_BYTES: usize = 500;
 const AZURITE_ACCOUNT: &str = "devstoreaccount1";
 const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
-/// All written records can be read, also after the topic is deleted and restored. In the end, no objects remain.
+/// Tests tiered storage with an S3 store that often fails. All written records must be readable, including after the
+/// topic is deleted and restored. At the end, no objects may remain in the store.
 pub(super) fn works_with_flaky_s3(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
     let (python, port) = (external_tools::moto()?, context.port());
@@ -184,7 +185,7 @@ fn await_local_segments_deleted(dir: &Path) -> Result<(), TestError> {
     poll_until(CLIENT_DEADLINE, || format!("{} still has local copies of uploaded segments", dir.display()), is_small)
 }
 
-/// An HTTP proxy that disrupts most connections in one of three ways, until it is dropped.
+/// An HTTP proxy that injects a [`ConnectionFault`] into most connections. It runs until this value is dropped.
 struct FaultyProxy {
     port: u16,
     stopping: Arc<AtomicBool>,
@@ -221,7 +222,7 @@ impl FaultyProxy {
 impl Drop for FaultyProxy {
     fn drop(&mut self) {
         self.stopping.store(true, Ordering::Relaxed);
-        // This only wakes the accept thread. Failure means that it has already exited.
+        // This connection only serves to wake the accept thread. If connecting fails, that thread has already exited.
         drop(TcpStream::connect(("127.0.0.1", self.port)));
     }
 }

@@ -13,7 +13,8 @@ pub(super) fn check_transaction_commands(context: &ScenarioContext<'_>, cli: &Cl
     cli.expect_failure(&["transaction", "describe", "absent"])?;
     let lines = context.path("moved.txt");
     let file = lines.display().to_string();
-    // Exceed the producer's buffer, so that much is appended before the last line is found to be too long.
+    // Send more data than the producer can buffer, so that many records are already appended when the oversized last
+    // line makes the transaction fail.
     let text = ("x".repeat(899) + "\n").repeat(50_000) + &"x".repeat(2_000) + "\n";
     std::fs::write(&lines, text).context(&file)?;
     cli.expect_failure(&["produce", "moved", &file, "--transaction", "--max-request-size", "1000"])?;

@@ -1,4 +1,5 @@
-//! The gate at which clients wait while the node is down, and at which the harness waits for the clients.
+//! Pauses and resumes the load clients. Clients wait at this gate while the node is down, and the harness uses it to
+//! wait until the clients are idle.
 
 use conformance::process::now;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,8 @@ struct State {
     /// Idle clients that have no unacknowledged requests.
     idle_clients: BTreeSet<usize>,
     acked_records: u64,
-    /// For stall reports: how often each client has entered and, unless it is inside, why it last left.
+    /// Per-client statistics for the report printed when the load stalls: how many times the client has passed the gate
+    /// and, if it is not currently working, why it last stopped.
     entry_stats: BTreeMap<usize, (u64, Option<String>)>,
 }
 
@@ -55,7 +57,8 @@ impl ClientGate {
         true
     }
 
-    /// Waits until the gate is open with a generation after `last`. Returns `None` when the load is shut down.
+    /// Waits until the gate is open and has been reopened since generation `last`. Returns the new generation and the
+    /// node's address, or `None` when the load is shut down.
     pub(super) fn enter(&self, client: usize, last: u64) -> Option<(u64, String)> {
         let mut state = self.lock();
         loop {
@@ -76,7 +79,7 @@ impl ClientGate {
         }
     }
 
-    /// Blocks or unblocks entry. Clients already inside continue.
+    /// Prevents or allows clients passing the gate. Clients that have already passed it keep working.
     pub(super) fn set_blocked(&self, barred: bool) {
         self.lock().is_blocked = barred;
         self.changed.notify_all();
@@ -119,7 +122,8 @@ impl ClientGate {
         self.changed.notify_all();
     }
 
-    /// Throttles a client to the pace of the others: waits briefly, or until `records` more records are acknowledged.
+    /// Slows a fast client to the pace of the acks=all producers. Blocks until `records` more records are acknowledged,
+    /// or for at most [`MAX_THROTTLE_WAIT`].
     pub(super) fn throttle(&self, records: u64) {
         let target = self.lock().acked_records + records;
         self.wait(MAX_THROTTLE_WAIT, |state| {

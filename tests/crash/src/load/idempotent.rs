@@ -32,8 +32,8 @@ struct PartitionBatchQueue {
     partition: i32,
     next: u64,
     pending: VecDeque<Pending>,
-    /// Whether a batch was rejected since the node started, because the log directory is offline or the topic does not
-    /// exist yet.
+    /// Whether sending to this partition is suspended until the client reconnects. It is set when a batch is rejected,
+    /// for example because the log directory is offline or the topic does not exist yet.
     is_suspended: bool,
 }
 
@@ -150,11 +150,12 @@ impl IdempotentProducer {
                 });
                 world.gate.record_acks(done.count);
             } else if queue.is_suspended {
-                // Batches after a rejected one are also rejected, and are retried with it.
+                // An earlier batch for this partition was rejected, so this batch was rejected too. Both are retried
+                // later.
             } else if error == STORAGE_ERROR && !world.is_cluster() {
                 queue.is_suspended = true;
             } else if error == STORAGE_ERROR || RETRIABLE_ERRORS.contains(&error) {
-                // The next connection goes to the partition's new leader.
+                // Fail the connection, so that the client reconnects to the partition's new leader.
                 failed = Some(error);
                 queue.is_suspended = true;
             } else {

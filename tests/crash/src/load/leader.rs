@@ -6,15 +6,16 @@ use crate::wire::messages;
 use conformance::error::{TestError, fail};
 use std::time::Duration;
 
-/// The timeout for an unresponsive node. Requests already sent may still arrive there.
+/// How long to wait for an unresponsive node before trying another. Requests that were already sent to that node may
+/// still be processed later.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries the nodes in turn until one names a leader that accepts a connection. Fails when the gate closes.
 pub(super) fn connect(world: &SharedState, addresses: &str) -> Result<Connection, TestError> {
     let nodes: Vec<&str> = addresses.split(',').collect();
     while world.gate.is_open() {
-        // A node may be down, or name a leader that is. If that persists, the harness notices because nothing is
-        // acknowledged.
+        // Ignore failures: this node may be down, or may name a leader that is down. If that persists, the harness
+        // notices because no records are acknowledged.
         if let Ok(connection) = connect_to_reported_leader(&nodes, nodes[world.tick() as usize % nodes.len()]) {
             return Ok(connection);
         }

@@ -13,7 +13,7 @@ const PARTITION_BYTES_MAX: i32 = 4 << 20;
 /// How long a node may take after startup to report a log's end offset. Until then it returns OFFSET_NOT_AVAILABLE.
 const END_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The state of the node that is read.
+/// The situation in which the node's logs are read. It determines which responses are acceptable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeState {
     /// The node was just started, so its log end offsets are final.
@@ -91,8 +91,8 @@ fn read_partition(
     }
 }
 
-/// Returns the latest offset, or `None` if the log directory is offline. Records acknowledged with acks=1 may only
-/// become visible once they are on disk, so an offset below `due` is only accepted at the deadline.
+/// Returns the partition's latest offset, or `None` if its log directory is offline. While the offset is below `due`,
+/// retries until the deadline, because records acknowledged with acks=1 may only become visible once they are on disk.
 fn latest_offset(connection: &mut Connection, partition: i32, due: i64) -> Result<Option<i64>, TestError> {
     let until = now() + END_DEADLINE;
     loop {

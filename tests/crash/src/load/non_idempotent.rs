@@ -9,10 +9,12 @@ use conformance::error::TestError;
 use history_checker::{Acks, Event, ProduceOutcome, Span, Tick, Value};
 use std::collections::VecDeque;
 
-/// The maximum number of in-flight requests. With acks=0, the number of requests between two that get a response.
+/// The maximum number of in-flight requests. With acks=0, Produce gets no response, so the producer waits for a
+/// ListOffsets response after this many requests instead.
 const MAX_IN_FLIGHT: usize = 16;
 
-/// The maximum number of records that this producer may be ahead of the total acknowledged with acks=all.
+/// The most by which the number of records that this producer has sent may exceed the total number of records
+/// acknowledged with acks=all.
 const MAX_RECORDS_AHEAD: u64 = 1_000;
 
 struct InFlightProduce {
@@ -102,7 +104,8 @@ impl NonIdempotentProducer {
         Ok(())
     }
 
-    /// Synchronizes an acks=0 producer by sending ListOffsets, whose response follows all earlier requests.
+    /// Waits until the broker has processed all earlier acks=0 requests. Sends ListOffsets, because the broker only
+    /// responds to it after the requests before it on the connection.
     fn sync_with_broker(
         &mut self,
         connection: &mut Connection,

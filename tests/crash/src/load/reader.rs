@@ -42,7 +42,8 @@ impl Reader {
         let (span, body) =
             world.send_timed(connection, &messages::fetch(TOPIC, &requested, WAIT_MS, PARTITION_BYTES_MAX))?;
         for (partition, fetched) in messages::fetched(&body)? {
-            // A stale leader may not know that it was replaced, and may lack records that were read from its successor.
+            // In a cluster, `OFFSET_OUT_OF_RANGE` can also mean that this node is a former leader that does not know it
+            // was replaced. It may lack records that were already read from the new leader.
             let is_elsewhere = fetched.error == OFFSET_OUT_OF_RANGE || RETRIABLE_ERRORS.contains(&fetched.error);
             ensure(!(world.is_cluster() && is_elsewhere), || format!("Fetch: {}", fetched.error))?;
             self.handle_fetched(span, partition, &fetched, events);

@@ -10,7 +10,8 @@ use history_checker::{Event, Span, Tick};
 /// The number of topics that exist at a time.
 const LIVE_TOPICS: u64 = 6;
 
-/// The number of records acknowledged between topic creations, so that the produce load dominates.
+/// The number of records that must be acknowledged between two topic creations. This keeps topic operations a small
+/// part of the load.
 const RECORDS_PER_TOPIC_CREATION: u64 = 2_000;
 
 #[derive(Default)]

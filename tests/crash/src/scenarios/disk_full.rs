@@ -16,8 +16,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 const MIB: u64 = 1 << 20;
-/// The volume size. The next constant is the space reserved from producers, which exceeds the write-ahead file's
-/// remaining growth.
+/// The volume size in MiB. [`RESERVE_MIB`] of it is reserved and unavailable to producers, which is more than the
+/// write-ahead file can still grow.
 const VOLUME_MIB: u64 = 512;
 const RESERVE_MIB: u64 = 160;
 /// The space that producers can use before they are rejected.
@@ -39,7 +39,8 @@ impl DiskFullFixture {
         let plan = Plan::new(&[volume.mount_point.join("data")], &context.path("node.log"))
             .with_config("thalweg.disk.reserve.bytes", reserve_mib * MIB);
         let node = plan.start()?;
-        // A non-idempotent producer does not retry a rejected batch, so it would send rejected batches without end.
+        // Leave out the non-idempotent producers. They drop a rejected batch and send the next one, so they would send
+        // rejected batches endlessly.
         let cast = Cast { non_idempotent_producers: 0, max_padding_bytes: 4_000, ..Cast::default() };
         let load = Load::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
@@ -62,8 +63,8 @@ impl DiskFullFixture {
     }
 }
 
-/// Producers are rejected before the disk is full, while reads, deletions and commits keep working. They are accepted
-/// again once there is space, without a restart.
+/// When the disk is nearly full, Produce requests must be rejected while reads, deletions and offset commits keep
+/// working. Once space is freed, Produce requests must succeed again without a restart.
 pub(super) fn nearly_full(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     let mut filling = DiskFullFixture::start(context, RESERVE_MIB)?;
     let ballast = filling.fill_disk(RESERVE_MIB + WRITABLE_MIB)?;
@@ -108,8 +109,8 @@ fn check_other_apis_work(connection: &mut Connection) -> Result<(), TestError> {
     ensure(deleted.iter().all(|(_, done)| *done == (0, 10)), || format!("DeleteRecords: {deleted:?}"))
 }
 
-/// Without a reserve, a write hits a full disk. The only log directory goes offline, so the node exits. It restarts
-/// once there is space.
+/// With no disk space reserved, a write fails because the disk is full. That takes the only log directory offline, so
+/// the node must exit. It must start again once space is freed.
 pub(super) fn completely_full(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     let mut filling = DiskFullFixture::start(context, 0)?;
     let ballast = filling.fill_disk(WRITABLE_MIB)?;

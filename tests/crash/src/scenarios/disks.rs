@@ -1,6 +1,6 @@
-//! Disk failures in one of two log directories while the node keeps running. The directory goes offline at its first
-//! error, and no I/O on it is retried. Partitions in the other directory keep working, and the next start recovers. As
-//! in Kafka, a node exits if its metadata directory fails.
+//! Tests disk failures in one of a running node's two log directories. The failing directory must go offline at its
+//! first error, and the node must not retry any I/O on it. Partitions in the other directory must keep working, and the
+//! next startup must recover the failed directory. As in Kafka, the node exits if its metadata directory fails.
 
 use crate::Options;
 use crate::load::{Cast, Load, NodeState, STORAGE_ERROR, TOPIC, read_log};
@@ -18,7 +18,8 @@ use std::path::{Path, PathBuf};
 
 /// The number of records acknowledged before and after the fault.
 const RECORDS_PER_PHASE: u64 = 1_500;
-/// The sizes in MiB of the tmpfs that backs the overcommitted disk image, and of the image.
+/// The sizes in MiB of a tmpfs and of the larger disk image stored on it. Writes to the image fail once the tmpfs is
+/// full.
 const OVERCOMMITTED_DISK_MIB: (u64, u64) = (48, 512);
 /// The log directory that no scenario deliberately fails.
 const HEALTHY_DIR: &str = "healthy";
@@ -143,8 +144,8 @@ impl TwoLogDirNode {
         self.load.close()
     }
 
-    /// Restarts the node and checks that nothing is lost, also after the pending batches are acknowledged. A power loss
-    /// applies only to the `failed` partitions.
+    /// Restarts the node and checks that no records were lost, both right away and after the pending batches have been
+    /// acknowledged. Only the `failed` partitions may lose unsynced records as in a power loss.
     fn check_recovery(mut self, failed: &[i32]) -> Result<(), TestError> {
         let node = self.plan.start()?;
         read_log(&mut self.load, &node.address, NodeState::Start)?;
@@ -193,16 +194,16 @@ pub(super) fn disk_loses_power(context: &ScenarioContext<'_>, _options: &Options
     pair.load.accept_responses();
     pair.check_only_one_dir_failed(&failed)?;
     pair.kill()?;
-    // Until this point, a client may have read a response sent before the node noticed the failure.
+    // The recorded power loss lasts until now, because until the node was killed, a client could still read a response
+    // that the node had sent before it noticed the failure.
     let span = Span { invoked, completed: pair.load.shared.tick() };
     pair.load.record_event(Event::PowerLoss(span));
     volume.remount()?;
     pair.check_recovery(&failed)
 }
 
-/// Uses a disk image larger than its backing memory, so that fsync really fails and a retry would falsely succeed.
-/// Space is freed before any further sync, so a retry would be trusted.
-///
+/// Makes fsync really fail, by using a disk image that is larger than the memory that backs it. The test then frees
+/// space before any further sync. If the node retried the fsync, the retry would succeed although the data is lost.
 /// The failed directory's content is not checked after the restart. On such a device, ext4 was observed to lose blocks
 /// for which fdatasync had returned 0, without any error on that file. Tracing showed that the extents of synced blocks
 /// were unwritten again after the next mount.
@@ -252,9 +253,11 @@ fn affects_partitions(event: &Event, partitions: &[i32]) -> bool {
     }
 }
 
-/// One system call of one thread fails once, so a retry by the node would have succeeded.
+/// Makes one system call in one thread fail a single time. A retry would succeed, so this checks that the node takes
+/// the log directory offline instead of retrying.
 pub(super) fn syscall_fails_once(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
-    // Two dirty segments are synced individually; six go through the write-ahead file.
+    // The last number is the partition count. With 4 partitions, the failing directory has two dirty segments, which
+    // are synced individually. With 12 it has six, which are synced through the write-ahead file.
     let faults = [
         (FAILING_DIR_SYNC_THREAD, "fdatasync", "EIO", 4),
         (FAILING_DIR_SYNC_THREAD, "fdatasync", "ENOSPC", 12),
@@ -277,8 +280,8 @@ fn check_injected_failure(
     partitions: i32,
 ) -> Result<(), TestError> {
     let failing = context.path(&format!("failing-{thread}-{call}-{error}"));
-    // An event loop writes to both log directories, so either may fail. Keep the metadata elsewhere, or the node would
-    // exit.
+    // An event loop writes to both log directories, so the injected error may hit either one. Keep the metadata log in
+    // a third directory, because the node exits if its metadata directory fails.
     let metadata = context.path("metadata");
     let mut pair = TwoLogDirNode::start(context, &failing, &metadata, Cast { partitions, ..cast() })?;
     let trace = context.path(&format!("{thread}-{call}-{error}.strace"));

@@ -1,10 +1,11 @@
-//! Exactly-once processing with real processes: a transactional consume-transform-produce application on three nodes.
-//! Any of the four processes is killed repeatedly, or nodes are partitioned, suspended or lose power.
-//!
-//! The application is a separate program with an unmodified client (`tests/conformance/peers/go/mover/main.go`). It
-//! writes each number that it reads to the same partition of another topic, and transfers money between accounts for
-//! it. At the end, the output must equal the input, each record once and in order. Throughout, a `read_committed`
-//! consumer must never see money missing, and the history checker must find no aborted read or torn transaction.
+//! Tests exactly-once processing with real processes: a transactional consume-transform-produce application runs
+//! against three nodes. The application and the nodes are killed repeatedly, or the nodes are partitioned, suspended or
+//! powered off.
+//! The application is a separate program with an unmodified client (`tests/conformance/peers/go/mover/main.go`). For
+//! each number that it reads, it writes the number to the same partition of another topic and records a money transfer
+//! between two accounts. At the end, the output must equal the input, with each record once and in order. Throughout
+//! the run, a `read_committed` consumer must never see half of a transfer, and the history checker must find no aborted
+//! read or partially visible transaction.
 
 use crate::Options;
 use crate::cluster::{Cluster, NodeFault, NodeIsolation, POWER_LOSSES, Reader};
@@ -46,7 +47,8 @@ enum Victim {
 const VICTIMS: [Victim; 4] =
     [Victim::TransactionCoordinator, Victim::Application, Victim::Leader, Victim::GroupCoordinator];
 
-/// The faults for nodes with their own network namespace, in turn. Eventually each kind hits each victim.
+/// The faults that are injected in turn when each node has its own network namespace. In a long enough run, each kind
+/// of fault hits each of [`NETWORK_FAULT_VICTIMS`].
 const NETWORK_FAULTS: [NodeFault; 5] = [
     NodeFault::Isolate(PartitionDirection::Both),
     NodeFault::Isolate(PartitionDirection::Inbound),
@@ -54,9 +56,10 @@ const NETWORK_FAULTS: [NodeFault; 5] = [
     NodeFault::Isolate(PartitionDirection::Outbound),
     NodeFault::Kill,
 ];
-/// The nodes that those faults target.
+/// The nodes that [`NETWORK_FAULTS`] are injected into, in turn.
 const NETWORK_FAULT_VICTIMS: [Victim; 3] = [Victim::Leader, Victim::TransactionCoordinator, Victim::GroupCoordinator];
-/// The default number of such faults. A client may take a minute to time out on an unresponsive node.
+/// The default number of network partitions and pauses per run. It is low because a client may take a minute to time
+/// out on an unresponsive node.
 const DEFAULT_NETWORK_FAULTS: u32 = 1;
 
 /// Checks exactly-once processing (I13) while processes are killed.
@@ -108,8 +111,9 @@ fn expect_anomaly(history: &TransactionHistory, kind: AnomalyKind) -> Result<(),
     ensure(result.has(kind), || format!("the checker reports {:?} instead of {kind:?}", result.anomalies))
 }
 
-/// Negative control: an application that commits offsets outside its transactions writes duplicates. Removing one
-/// record of a committed transaction from that history must show a torn transaction.
+/// Negative control: if the application commits its offsets outside its transactions, the checker must find duplicates.
+/// The test then removes one record of a committed transaction from the history, and the checker must report a partial
+/// transaction.
 pub(super) fn detects_non_transactional_commits(
     context: &ScenarioContext<'_>,
     options: &Options,
@@ -193,13 +197,14 @@ struct ExactlyOnceRun<'a> {
     /// How the application commits its consumed offsets.
     offsets: &'a str,
     application: Option<ChildProcess>,
-    /// The number of times that the application has exited on its own. The next field counts those since its last
-    /// write.
+    /// The total number of times that the application has exited without being killed. `exits_since_last_write` counts
+    /// only the exits since it last wrote a record.
     exit_count: u32,
     exits_since_last_write: u32,
     output_readers: Vec<Reader>,
     accounts_reader: Reader,
-    /// The amount of money missing from the accounts.
+    /// The amount that has been debited from one account but not yet credited to another, in the account changes read
+    /// so far.
     missing_amount: i64,
     /// The number of account changes included in `missing_amount`.
     counted: usize,
@@ -289,8 +294,8 @@ impl<'a> ExactlyOnceRun<'a> {
         Ok(())
     }
 
-    /// Returns the node to inject a fault into, or `None` for the application. A failed node stays down until the next
-    /// node is targeted, so the application is also killed while a node is down.
+    /// Returns the ID of the node to inject the next fault into, or `None` if the victim is the application. A failed
+    /// node stays down until another node is targeted, so that the application is also killed while a node is down.
     fn find(&mut self, victim: Victim) -> Result<Option<i32>, TestError> {
         let coordinator = match victim {
             Victim::Application => return Ok(None),
@@ -380,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn partial_transfer_is_detected() {
+    fn missing_amount_is_nonzero_when_transfer_is_only_half_visible() {
         assert_eq!(missing_amount(&to_strings(&["1 -20", "2 20", "3 -5"])).expect("changes"), 5);
         assert_eq!(missing_amount(&to_strings(&["1 -20", "2 20"])).expect("changes"), 0);
         assert!(missing_amount(&to_strings(&["twenty"])).is_err());

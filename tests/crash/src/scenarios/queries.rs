@@ -17,7 +17,7 @@ use std::process::Command;
 
 /// The default number of kills.
 const DEFAULT_KILLS: u32 = 2;
-/// The number of records before each kill. The next constant is the number of shops that they are spread over.
+/// The number of sale records produced before each kill. They are spread over [`SHOPS`] shops.
 const SALES_PER_KILL: u64 = 20_000;
 const SHOPS: u64 = 7;
 /// The number of records per leader change.
@@ -65,8 +65,9 @@ pub(super) fn queries_resume_after_kill(context: &ScenarioContext<'_>, options: 
     node.stop()
 }
 
-/// Three nodes run one exactly-once `GROUP BY` while the leader of its input is stopped and killed in turn. The counts
-/// must also become complete while the first node that stops is down, which needs replicas of every internal topic.
+/// Runs one exactly-once `GROUP BY` query on three nodes while the leader of its input partition is alternately stopped
+/// and killed. The counts must also become complete while the first stopped node is still down, which only works if
+/// every internal topic is replicated.
 pub(super) fn query_survives_leader_changes(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let (mut rng, ports) = (Rng::new(options.seed), RefCell::new(Vec::new()));
     let mut cluster = Cluster::start_with(context, NodeIsolation::Process, None, |plan| {

@@ -18,7 +18,8 @@ use std::cell::RefCell;
 
 /// The number of faults per cluster. With more, its log would only take longer to read.
 const FAULTS_PER_CLUSTER: usize = 6;
-/// The number of records to acknowledge before the next step: a minimum, and a maximum random addition.
+/// How many records must be acknowledged before the test continues: a fixed minimum, and the maximum of a random number
+/// that is added to it.
 const RECORDS: (u64, u64) = (200, 2_000);
 const NETWORK_FAULTS: [NodeFault; 4] = [
     NodeFault::Isolate(PartitionDirection::Both),
@@ -27,13 +28,15 @@ const NETWORK_FAULTS: [NodeFault; 4] = [
     NodeFault::Pause,
 ];
 
-/// Kills nodes. Checks I1, I5, I6 and I12.
+/// Kills nodes under load. Checks that no acknowledged record is lost (I1), replicas match (I5), consumed records never
+/// change (I6), and retries cause no duplicates (I12).
 pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(context, options, NodeIsolation::Process, &[NodeFault::Kill], 2)
 }
 
-/// Restarts nodes cleanly. Checks I1, I5, I6 and I12. With `--old-binary`, three restarts upgrade the nodes and three more
-/// downgrade them.
+/// Restarts nodes cleanly under load. Checks that no acknowledged record is lost (I1), replicas match (I5), consumed
+/// records never change (I6), and retries cause no duplicates (I12). With `--old-binary`, three restarts upgrade the
+/// nodes and three more downgrade them.
 pub(super) fn survives_restarts(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(
         context,
@@ -44,23 +47,26 @@ pub(super) fn survives_restarts(context: &ScenarioContext<'_>, options: &Options
     )
 }
 
-/// Partitions and pauses nodes, which creates stale leaders. Checks I1 and I6.
+/// Cuts nodes off the network or suspends them, which leaves former leaders running. Checks that no acknowledged record
+/// is lost (I1) and that consumed records never change (I6).
 pub(super) fn network_partitions(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(context, options, NodeIsolation::NetworkNamespace, &NETWORK_FAULTS, 1)
 }
 
-/// Cuts the power, which loses records that are not on disk. Checks I1 and I10.
+/// Cuts the power, which loses records that are not on disk. Checks that no acknowledged record is lost (I1), because
+/// each is on the disks of enough replicas (I10).
 pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(context, options, NodeIsolation::Volume, &POWER_LOSSES, 2)
 }
 
-/// Fails disks, starting with the leader's. Checks I1 and I10.
+/// Fails disks, starting with the leader's. Checks that no acknowledged record is lost (I1), because each is on the
+/// disks of enough replicas (I10).
 pub(super) fn survives_disk_failures(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     run_fault_series(context, options, NodeIsolation::Volume, &[NodeFault::DiskFailure], 2)
 }
 
-/// Negative control: with Kafka's durability, acks=all is acknowledged from the page cache, so the checker must find
-/// lost records after a full outage.
+/// Negative control: in the Kafka-style durability mode, acks=all is acknowledged while records are only in the page
+/// cache. After all nodes lose power, the checker must therefore find lost records.
 pub(super) fn detects_page_cache_loss(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
     let mut cluster_run =
         ClusterRun::start_load(Cluster::start(context, NodeIsolation::Volume)?, "pagecache", options.seed)?;
@@ -117,11 +123,12 @@ impl<'a> ClusterRun<'a> {
         Ok(cluster_run)
     }
 
-    /// Injects the faults and returns the number of acknowledged records. Faults whose index has the given `parity`
-    /// target the leader, so that each kind hits it in some cluster.
+    /// Injects `faults` in order and returns the number of acknowledged records. The even-numbered or the odd-numbered
+    /// faults, as selected by `parity`, target the leader. Varying `parity` between clusters makes each kind of fault
+    /// hit a leader.
     fn run(mut self, faults: &[NodeFault], parity: i32) -> Result<u64, TestError> {
         for (index, fault) in (0..).zip(faults) {
-            // Restarts rotate through the nodes.
+            // Clean restarts never target the leader specifically, because they go through the nodes in rotation.
             let is_aimed = index % 2 == parity && *fault != NodeFault::Terminate;
             let node = if is_aimed { self.cluster.leader(TOPIC, 0)? } else { 1 + index % 3 };
             let outcome = self.inject_fault(node, *fault).and_then(|result| ensure_no_anomalies(&result));

@@ -11,7 +11,8 @@ use conformance::harness::ScenarioContext;
 const DEFAULT_KILLS: u32 = 12;
 /// The number of power losses within which a node with no-op syncs must lose data. One is usually enough.
 const NO_SYNC_POWER_LOSSES: u32 = 6;
-/// The number of attempts for that control, because lost metadata may prevent the node from starting.
+/// The number of attempts for the negative control with no-op syncs. An attempt can fail early, because lost metadata
+/// may prevent the node from starting.
 const NO_SYNC_ATTEMPTS: u64 = 5;
 
 fn run_fault_series(
@@ -73,7 +74,8 @@ pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Opt
                 return Ok(());
             }
             Ok(stats) => summaries.push(stats.summary()),
-            // A node that fails to start has also been caught, but not by the checker.
+            // The node failed to start. That also exposes the missing syncs, but it does not prove that the history
+            // checker finds them, so try again.
             Err(TestError::Failed(reason)) => summaries.push(reason),
             Err(skipped) => return Err(skipped),
         }

@@ -1,5 +1,6 @@
-//! Negative controls that edit a killed node's files as a faulty node would leave them. The checker must report the
-//! right anomaly for a node that accepts a torn tail, forgets its producers, or misplaces batches.
+//! Negative controls that edit a killed node's files to look as if a buggy node had written them. The checker must
+//! report the right anomaly for each simulated bug: keeping an incompletely written batch, losing producer state, or
+//! storing batches at wrong offsets.
 
 use crate::Options;
 use crate::load::TOPIC;

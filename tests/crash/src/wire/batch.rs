@@ -9,7 +9,7 @@ use history_checker::{RecordRun, UNKNOWN_PRODUCER, Value};
 
 /// The size of the batch header in bytes.
 pub const BATCH_HEADER_BYTES: usize = 61;
-/// The position of the CRC. The next constant is the first byte that it covers.
+/// The byte position of the CRC in a batch. The CRC covers everything from [`CRC_DATA_START`] on.
 const CRC_POS: usize = 17;
 const CRC_DATA_START: usize = 21;
 /// The size of a value's identifier: producer, partition and counter.
@@ -29,7 +29,8 @@ pub struct Producer {
 /// A producer without idempotence.
 pub const NON_IDEMPOTENT: Producer = Producer { id: -1, epoch: -1, sequence: -1 };
 
-/// Encodes a value: its identifier and partition, followed by 0 to `extra_max` derived bytes.
+/// Encodes a record value: its producer, partition and counter, followed by up to `extra_max` padding bytes derived
+/// from them.
 pub fn value_bytes(value: Value, partition: i32, extra_max: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(VALUE_ID_BYTES + 8);
     bytes.extend_from_slice(&value.producer.to_be_bytes());
@@ -123,7 +124,8 @@ pub fn base_offset(batch: &[u8]) -> i64 {
     i64::from_be_bytes(bytes)
 }
 
-/// Reads the records of all complete batches from offset `from` on, merged into runs. Fails on an invalid CRC.
+/// Reads the records at or after offset `from` in all complete batches, and merges consecutive records from one
+/// producer into a [`RecordRun`]. Fails on an invalid CRC.
 pub fn read(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<RecordRun>, TestError> {
     let mut runs: Vec<RecordRun> = Vec::new();
     for batch in split_batches(bytes) {
@@ -224,7 +226,7 @@ mod tests {
     const FIRST_VALUE: Value = Value { producer: 3, counter: 250 };
 
     #[test]
-    fn built_batches_round_trip_and_runs_merge() {
+    fn consecutive_batches_are_read_back_as_one_record_run() {
         let mut bytes = build(FIRST_VALUE, 4, 7, 100, NON_IDEMPOTENT);
         let mut next = build(Value { counter: 254, ..FIRST_VALUE }, 2, 7, 100, NON_IDEMPOTENT);
         next[7] = 4;
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn modified_value_is_unrecognized_and_invalid_crc_fails() {
+    fn corrupt_value_fails_crc_check_or_is_read_as_unknown_producer() {
         let mut bytes = build(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
         let last = bytes.len() - 3;
         bytes[last] ^= 1;

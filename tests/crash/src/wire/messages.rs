@@ -1,4 +1,5 @@
-//! The requests that the load needs, each in a single version, and parsers for the relevant fields of their responses.
+//! Builds the requests that the load generators send, each in one fixed API version, and parses the fields that they
+//! need from the responses.
 
 use super::codec::{Decoder, Encoder};
 use super::connection::Request;

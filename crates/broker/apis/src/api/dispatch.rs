@@ -23,8 +23,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use types::{ApiError, Monotonic};
 
-/// Decodes and handles the body of one API's request. There is no connection if another broker forwarded the request. A
-/// request that is rejected before it is handled returns its reply as the error.
+/// A function that decodes and handles the request body for one API.
+/// The connection argument is absent if another broker forwarded the request. If the request is rejected before it is
+/// handled, the function returns the error reply in `Err`.
 type Handler = fn(&Arc<Broker>, &Caller, OptionalConnection<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
 type OptionalConnection<'a> = Option<&'a mut ConnContext<Session>>;
 

@@ -117,7 +117,8 @@ fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) ->
     Ok(dispatch::handle_forwarded(broker, &caller.for_embedded_request(identity, to), &mut reader))
 }
 
-/// Decodes the forwarded principal. The other broker has authenticated the client, as far as its listener requires.
+/// Decodes the client principal from an Envelope request. The forwarding broker has already authenticated the client,
+/// if its listener requires authentication.
 fn principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), DecodeError> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?;

@@ -1,5 +1,5 @@
-//! Error responses in which Kafka lists each requested item in addition to the top-level error. Kafka's tools look
-//! there for the reason.
+//! Builds error responses for the APIs in which Kafka repeats the top-level error for each requested item. Kafka's
+//! tools read the reason from these per-item entries.
 
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use protocol::messages::alter_partition_reassignments_response::{
@@ -72,7 +72,8 @@ pub(super) fn describe_scram(
     }
 }
 
-/// Returns null entries, because an empty list would mean that no quotas exist.
+/// Builds a DescribeClientQuotas error response. Its `entries` field is null, because an empty list would mean that no
+/// quotas exist.
 pub(super) fn describe_quotas(
     request: &DescribeClientQuotasRequest<'_>,
     error: &ApiError,

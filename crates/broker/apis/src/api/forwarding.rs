@@ -14,7 +14,8 @@ use types::{ApiError, ErrorCode};
 
 /// The retry backoff while a controller is being elected.
 const ELECTION_BACKOFF: Duration = Duration::from_millis(20);
-/// A change with at least this many records uses a lot of temporary memory, which is released afterward.
+/// The number of records at which a metadata change counts as large. A large change uses a lot of temporary memory,
+/// which is released once the change is complete.
 const LARGE_CHANGE_RECORDS: usize = 256;
 
 /// Sends a caller's request to the controller and waits until the result is committed and published. Each change is

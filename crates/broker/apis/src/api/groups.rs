@@ -35,11 +35,11 @@ use std::pin::Pin;
 use tokio::sync::oneshot::error::TryRecvError;
 use types::{ApiError, ErrorCode};
 
-/// A shard's reply, or the reason there is none.
+/// The reply from a group coordinator shard, or the error that prevented the shard from replying.
 pub(super) type ShardResult = Result<group_coordinator::Reply, ApiError>;
 
-/// Checks that the KIP-848 consumer protocol is enabled: finalized in the cluster and not disabled in the node's
-/// config.
+/// Checks that the KIP-848 consumer protocol is enabled. This requires `group.version` 1 or later in the cluster, and
+/// `consumer` in this node's `group.coordinator.rebalance.protocols`.
 fn consumer_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
     if coordinators.group_protocols.consumer && coordinators.context.image().feature(metadata::GROUP_VERSION) >= 1 {
         return Ok(());
@@ -49,7 +49,8 @@ fn consumer_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
 }
 
-/// Splits groups into those on which the caller may perform `operation` and the rest, with their errors.
+/// Splits the requested groups into two lists: groups on which the caller may perform `operation`, and denied groups
+/// with their authorization errors.
 pub(super) fn split_by_authorization<'a>(
     caller: &Caller,
     operation: Operation,
@@ -80,8 +81,9 @@ fn not_coordinator_error() -> ApiError {
     ApiError::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending")
 }
 
-/// Maps each key to the index of its group of equal keys, numbered in order of first appearance. Avoids quadratic time,
-/// since a client may list a million keys.
+/// Returns an index for each key, such that equal keys get the same index. Indexes are assigned in order of first
+/// appearance: `[a, b, a]` gives `[0, 1, 0]`.
+/// Uses a map instead of a linear search, because a client may list a million keys.
 fn group_indexes<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
     let mut first: BTreeMap<K, usize> = BTreeMap::new();
     keys.map(|key| {
@@ -116,8 +118,8 @@ pub(super) fn run_on_group<R: Response>(
     }
 }
 
-/// Works like [`run_on_group`], but calls `respond` even if the client has disconnected, because the group relies on the
-/// work that it starts.
+/// Like [`run_on_group`], but calls `respond` even if the client has disconnected. Use this when `respond` starts work
+/// that the group depends on.
 pub(super) fn run_on_group_detached<R: Response + 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -135,7 +137,8 @@ pub(super) fn run_on_group_detached<R: Response + 'static>(
     }
 }
 
-/// Runs an operation and returns its result, or as `Err` the pending reply that arrives once it is committed.
+/// Submits an operation to the shard that owns `group`. Returns `Ok` with the result if it is available immediately.
+/// Otherwise returns `Err` with a receiver, which gets the reply once the operation is committed.
 fn run_or_defer(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -159,8 +162,9 @@ fn run_or_defer(
     }
 }
 
-/// Rejects an offset commit while the ISR is too small. Its append would fail and force a reload of all groups in the
-/// partition, and consumers keep committing.
+/// Rejects an offset commit in advance if the offsets partition has too few in-sync replicas.
+/// Without this check, the append would fail and force the coordinator to reload all groups of the partition. That
+/// would happen repeatedly, because consumers keep committing.
 fn check_writable(caller: &Caller, partition: &Partition) -> Result<(), ApiError> {
     if caller.key() != ApiKey::OffsetCommit {
         return Ok(());
@@ -177,8 +181,9 @@ pub(super) async fn await_submitted(submitted: Result<ReplyReceiver<Groups>, Api
     await_reply(submitted?).await
 }
 
-/// Runs one operation per shard for all of its groups, and merges the results. `parts` extracts the results from a
-/// shard's reply, and `failed` builds the result for each group whose shard fails.
+/// Runs an operation on many groups, with one call to each shard that owns some of them, and merges the results.
+/// `parts` extracts the per-group results from a shard's reply. If a shard fails, `failed` builds the result for each
+/// of its groups.
 pub(super) fn run_on_shards<'a, T: 'static>(
     coordinators: &Coordinators,
     caller: &Caller,

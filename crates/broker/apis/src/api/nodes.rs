@@ -24,7 +24,8 @@ use types::{ApiError, ErrorCode};
 
 /// The first Fetch version that identifies topics by ID.
 const TOPIC_IDS_MIN_VERSION: i16 = 13;
-/// How long another node's request waits for its result to be committed. Nodes retry sooner than this.
+/// How long a request from another node waits for its result to be committed to the metadata log. The sending node
+/// retries before this timeout expires.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles another node's request on this node's controller. It is never forwarded: the sender finds the active

@@ -15,8 +15,8 @@ use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 
-/// The timeout used when a request's own is zero or negative. Kafka still executes such requests if they move leaders
-/// or replicas.
+/// The timeout for a leader election or reassignment request whose own timeout is zero or negative. Kafka also executes
+/// such requests instead of failing them.
 const DEFAULT_MOVE_TIMEOUT_MS: i32 = 30_000;
 
 /// Asks the controller to move leaders or replicas.

@@ -13,8 +13,8 @@ use coordinator_runtime::coordinators::TransactionCoordinator;
 use txn_coordinator::Transactions;
 use types::{ApiError, ErrorCode, ProducerId};
 
-/// The first version of these requests whose clients understand PRODUCER_FENCED. Older ones get INVALID_PRODUCER_EPOCH
-/// instead (KIP-588).
+/// The first version of the transaction APIs in which clients understand PRODUCER_FENCED. Clients that use an older
+/// version get INVALID_PRODUCER_EPOCH instead (KIP-588).
 const PRODUCER_FENCED_MIN_VERSION: i16 = 2;
 
 /// Maps an error to one that a client of this version understands.

@@ -30,7 +30,7 @@ pub(crate) fn handshake(
         error_code: code.code(),
         mechanisms: mechanisms.iter().map(|mechanism| Cow::Borrowed(mechanism.name())).collect(),
     };
-    // As in Kafka, a session that never expires cannot be re-authenticated.
+    // As in Kafka, an authenticated connection can re-authenticate only if its session has an expiration time.
     let login = cx.session.sasl().filter(|login| !login.is_authenticated() || login.reauth_deadline.is_some());
     let Some(login) = login else { return caller.reply_now(&response(ErrorCode::IllegalSaslState)) };
     let Some(mechanism) = mechanisms.iter().find(|mechanism| mechanism.name() == request.mechanism) else {
@@ -81,7 +81,7 @@ pub(crate) fn authenticate(
 pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, message: &[u8]) -> Reply {
     match process_token(broker, cx, message) {
         Ok((challenge, _)) => {
-            // A challenge is no longer than one or two hashes, so its length always fits.
+            // The conversion cannot fail, because a SASL challenge is no longer than one or two hashes.
             let size = u32::try_from(challenge.len()).unwrap_or(0).to_be_bytes();
             Reply::Ready(OutgoingResponse::from_bytes([&size[..], &challenge].concat()))
         }
@@ -133,7 +133,8 @@ fn complete_authentication(
     lifetime_ms: Option<i64>,
 ) -> Result<(), AuthenticationFailure> {
     if let Some(login) = cx.session.sasl() {
-        // S32: any request still pending on the connection was sent by the previous user.
+        // Re-authentication must not change the user, because requests still pending on the connection were sent by the
+        // previous user (S32).
         if login.user.as_ref().is_some_and(|before| *before != user) {
             let before = login.user.as_deref().unwrap_or_default();
             let message = format!("Cannot change principals during re-authentication from User.{before}: User.{user}");

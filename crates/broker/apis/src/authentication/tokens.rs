@@ -12,8 +12,8 @@ use std::time::SystemTime;
 use tokio::time::{Duration, Instant};
 use types::ConfigError;
 
-/// The minimum interval between key refreshes triggered by a token with an unknown key. Unauthenticated clients can
-/// send such tokens too.
+/// The minimum interval between key refreshes triggered by a token signed with an unknown key. The limit is needed
+/// because any unauthenticated client can send such tokens.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The rules and keys used to validate tokens.
@@ -23,7 +23,8 @@ pub(super) struct OauthTokenValidator {
     source: Source,
     /// The signing keys; `None` until an HTTPS provider has responded.
     keys: Mutex<Option<Arc<KeySet>>>,
-    /// Set when a token failed validation, which may mean that a key is missing.
+    /// Set when a token fails validation, because the provider may have signed it with a key that this node has not
+    /// loaded yet.
     may_be_missing_key: AtomicBool,
 }
 
@@ -48,8 +49,8 @@ impl OauthTokenValidator {
             keys: Mutex::default(),
             may_be_missing_key: AtomicBool::default(),
         };
-        // A missing key file will not appear by itself, so fail now. An HTTPS provider may be slow or restarting, so
-        // only `refresh_keys` contacts it.
+        // Load a key file now, so that a missing file is reported as a configuration error. An HTTPS provider may be
+        // slow or restarting, so it is contacted only later, by `refresh_keys`.
         if matches!(provider.source, Source::File(..)) {
             provider.read()?;
         }
@@ -65,7 +66,8 @@ impl OauthTokenValidator {
         }
     }
 
-    /// Reloads the keys if that is due. Blocks until the provider responds or times out.
+    /// Reloads the signing keys if a refresh is due. Blocks until the identity provider responds or the request times
+    /// out.
     pub(super) fn refresh_keys(&self) {
         let is_due = match &self.source {
             Source::File(path, changed) => modified_time(path) != *changed.lock(),
@@ -121,8 +123,8 @@ fn validator_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<
     let audiences: Vec<String> = config::list_items(list).map(str::to_owned).collect();
     let issuer = value("sasl.oauthbearer.expected.issuer").map(str::to_owned);
     let allows = |name: &str| value(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
-    // A provider signs tokens for many applications. Without an audience check, a token for another one would be
-    // accepted here too.
+    // Require an expected audience unless the check is explicitly disabled. An identity provider signs tokens for many
+    // applications, and without the check this broker would accept a token issued for any of them.
     if audiences.is_empty() && !allows("sasl.oauthbearer.allow.unverified.audience") {
         return Err("OAUTHBEARER would accept tokens issued for other applications: set sasl.oauthbearer.expected.audience, or sasl.oauthbearer.allow.unverified.audience=true".into());
     }

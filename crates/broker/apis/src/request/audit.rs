@@ -1,11 +1,10 @@
 //! The audit log: JSON lines that record who did what, from where, and whether it was allowed.
-//!
-//! Denials are always logged; `thalweg.audit.log.allowed` controls which allowed operations are. The first of a series
-//! of identical entries is written immediately, and its repeats within the same minute become one more line with their
-//! count. So a client that repeats a request a million times produces two lines, and nothing is lost. Lines that cannot
-//! be written for a long time are dropped and counted, and the count is logged once writing works again.
-//!
-//! The file is reopened for each write, so it can be rotated simply by renaming it.
+//! Denied operations are always logged. `thalweg.audit.log.allowed` selects which allowed operations are logged.
+//! Identical entries are merged. The first is written immediately, and all repeats within the same minute are written
+//! as one more line with a count. A client that repeats a request a million times therefore produces two lines.
+//! If the file cannot be written for a long time, lines are dropped. The number of dropped lines is logged once writing
+//! works again.
+//! The file is reopened for each write, so you can rotate it by renaming it.
 
 use crate::request::caller::Caller;
 use authorizer::{AuthorizationResult, Operation, Resource};
@@ -24,7 +23,8 @@ use types::{Clock, ConfigError, Timestamp};
 
 /// The window within which identical entries are merged, in ms.
 const DEDUP_WINDOW_MS: i64 = 60_000;
-/// The maximum number of distinct entries tracked for merging. Further entries are written every time.
+/// The maximum number of distinct audit entries that are tracked for deduplication. Entries beyond this limit are
+/// written on every occurrence.
 const MAX_DEDUP_ENTRIES: usize = 20_000;
 /// The maximum bytes of lines buffered for writing.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
@@ -146,7 +146,8 @@ impl EnabledAuditLog {
         match operation {
             _ if !is_allowed => true,
             Operation::Read | Operation::Write | Operation::Describe | Operation::DescribeConfigs => self.logs_reads,
-            // Treat these like reads, because broker heartbeats are routine.
+            // Log CLUSTER_ACTION operations only if reads are logged, because they include routine traffic such as
+            // broker heartbeats.
             Operation::ClusterAction => self.logs_reads,
             _ => self.logs_changes,
         }

@@ -119,8 +119,8 @@ impl Caller {
         }
     }
 
-    /// Returns whether the caller may see a resource that it did not request by name. Listings omit the rest. Denials
-    /// are not recorded in the audit log.
+    /// Returns whether the caller may perform `operation` on `resource`, without recording a denial in the audit log.
+    /// Use this to filter listings, where the caller did not request the resource by name.
     pub(crate) fn is_authorized(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(state) = &self.authorization().authorizer else { return true };
         authorize_caller(&state.current.load(), self, operation, resource).is_allowed
@@ -174,7 +174,8 @@ fn authorize_caller<'a>(
 
 fn authorize_action<'a>(authorizer: &'a Authorizer, action: &Action<'a>) -> AuthorizationResult<'a> {
     let result = authorizer.authorize(action);
-    // Records of this topic name the user that a persistent query runs as, so a writer could act as any user.
+    // Writing to the SQL topic also requires CLUSTER_ACTION. Its records name the user that a persistent query runs as,
+    // so anyone who can write them could act as any user.
     if result.is_allowed && action.operation == Operation::Write && action.resource == Resource::topic(SQL_TOPIC) {
         return authorizer.authorize(&Action {
             operation: Operation::ClusterAction,

@@ -1,9 +1,10 @@
-//! Read-your-writes consistency. With `log.durability=fsync`, acks=1 acknowledges a record before it is on disk, but
-//! consumers see it only once it is. A request for the log end offset, or for a record near it, waits for that one
-//! fsync, because in Kafka the record would already be visible.
-//!
-//! ListOffsets (latest and by timestamp), DeleteRecords, DescribeShareGroupOffsets and a Fetch of such a record wait.
-//! OffsetForLeaderEpoch and DescribeProducers do not: they report on the log as written.
+//! Read-your-writes consistency for records produced with acks=1.
+//! With `log.durability=fsync`, such a record is acknowledged before it is on disk, but becomes visible to consumers
+//! only after the fsync. In Kafka, the record would already be visible. A request for the log end offset, or for a
+//! record near it, therefore waits for the fsync.
+//! The requests that wait are ListOffsets (latest and by timestamp), DeleteRecords, DescribeShareGroupOffsets, and a
+//! Fetch of an unsynced record. OffsetForLeaderEpoch and DescribeProducers do not wait, because they report on the log
+//! as written.
 
 use network::TimerPool;
 use partition::ReplicaManager;
@@ -12,8 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ApiError, AwaitedOffset, ErrorCode, TopicPartition};
 
-/// The maximum time (ms) a request waits for an fsync that nothing else is waiting for. Client request timeouts are 10
-/// s or more.
+/// The maximum time (ms) that a request waits for acks=1 records to be synced. It is shorter than client request
+/// timeouts, which are at least 10 seconds.
 pub(crate) const COMMIT_WAIT_MS_MAX: i64 = 5_000;
 
 /// The commits that a request waits for: each partition with its log end offset when the request arrived.
@@ -35,8 +36,8 @@ impl AwaitedCommits {
         self.open.is_empty()
     }
 
-    /// Requests all commits together and waits until each has completed or can no longer complete, or until the
-    /// timeout.
+    /// Requests one group commit for all added partitions. Waits until each partition's commit has completed or become
+    /// impossible, or until the timeout expires.
     pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &TimerPool) {
         let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(Signal::default());

@@ -32,7 +32,7 @@ impl Principal {
         Self { principal_type: Cow::Owned(kind), name: Cow::Owned(name) }
     }
 
-    /// Kafka's name for all clients of a listener without authentication.
+    /// The principal that Kafka assigns to every client on a listener without authentication.
     pub(crate) const ANONYMOUS: Principal =
         Principal { principal_type: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS") };
 }
@@ -67,7 +67,7 @@ pub(crate) enum AuthenticationMethod {
     UserCredentials,
 }
 
-/// The part of a caller that stays the same from one request of a connection to the next.
+/// The information about a client that stays the same across the requests on one connection.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub principal: Principal,
@@ -84,7 +84,8 @@ pub struct Identity {
     pub(crate) is_controller_listener: bool,
 }
 
-/// One request's caller. Cheap to clone, for requests that outlive their call.
+/// The client that sent a request, and the context needed to respond to it. Cheap to clone, so that a delayed request
+/// can keep a copy after its handler returns.
 #[derive(Clone, Debug)]
 pub struct Caller {
     identity: Arc<Identity>,
@@ -109,13 +110,15 @@ impl Caller {
         self.has_next_request
     }
 
-    /// Records a produce to `partition` and predicts whether the next request produces to it too.
+    /// Records that this request produces to `partition`, and returns whether the next request is likely to do the
+    /// same. That is the case if the event loop's previous produce went to `partition` and another request is already
+    /// arriving.
     pub(crate) fn predicts_repeat_produce(&self, partition: &Arc<Partition>) -> bool {
         self.event_loop_state.track_repeat_produce(partition) && self.has_next_request
     }
 
-    /// Returns a caller that represents the node itself, for work that this request triggers but that is not done on
-    /// the client's behalf.
+    /// Returns a caller that represents the node itself. Use it for work that this request triggers but that must run
+    /// with the node's permissions instead of the client's.
     pub(crate) fn as_internal(&self) -> Caller {
         Caller { is_node: true, ..self.clone() }
     }
@@ -184,7 +187,8 @@ impl Caller {
         encoded.inspect_err(|reason| tracing::error!(%reason, caller = %self, "failed to encode a response")).ok()
     }
 
-    /// Encodes `response`, with `files` taking the place of its spliced records, in order.
+    /// Encodes `response`. Each record set marked as spliced is sent directly from the corresponding file range in
+    /// `files`, in order.
     pub(crate) fn encode(
         &self,
         response: &impl Response,

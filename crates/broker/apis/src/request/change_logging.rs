@@ -35,7 +35,7 @@ pub(crate) fn describe_changes(before: &MetadataImage, records: &[VersionedRecor
     limit_messages(others.chain(grown))
 }
 
-/// Returns the first messages, followed by a count of those omitted.
+/// Returns at most `MAX_LOGGED_CHANGES` messages. If there are more, adds a final message with the number omitted.
 pub(crate) fn limit_messages(mut all: impl Iterator<Item = String>) -> Vec<String> {
     let mut messages: Vec<String> = all.by_ref().take(MAX_LOGGED_CHANGES).collect();
     let left = all.count();

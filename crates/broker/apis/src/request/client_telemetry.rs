@@ -1,7 +1,6 @@
-//! The latest metrics pushed by clients (KIP-714).
-//!
-//! Clients choose the names, the labels and the number of series, so all of these are bounded. A client is evicted
-//! after three push intervals without contact, and series over the limit are dropped.
+//! Stores the latest metrics pushed by clients (KIP-714).
+//! Clients control the metric names, the labels and the number of series, so the store limits all three. Series beyond
+//! the limit are dropped. A client is evicted after three push intervals without contact.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -23,7 +22,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Returns the subscription ID. It is identical on every node, because a client may push to a different one.
+    /// Returns the subscription ID. Every node computes the same ID, because a client may get its subscription from one
+    /// node and push to another.
     pub fn id(&self) -> i32 {
         let text = format!("{} {}", self.interval_ms, self.metrics.join(","));
         record::crc32c(text.as_bytes()).cast_signed()
@@ -89,7 +89,8 @@ impl ClientTelemetryStore {
             clients.iter().filter(|(other, _)| **other != id).map(|(_, client)| client.series.len()).sum();
         let client = entry(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
-        // Allow for clock and network jitter.
+        // Reject a push as too early only if less than half the interval has passed, to allow for clock and network
+        // jitter.
         let half = i64::from(subscription.interval_ms) / 2;
         if !is_last && client.last_push.is_some_and(|last| now < last.plus_millis(half)) {
             return Err(PushTelemetryError::TooEarly);
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn pushed_metrics_are_bounded_and_expire() {
+    fn telemetry_store_caps_series_count_and_evicts_inactive_clients() {
         let pushed = ClientTelemetryStore::new(3);
         let subscription = Subscription { metrics: vec!["*".to_owned()], interval_ms: 1_000 };
         let push = |id: u8, at_ms: i64, metrics: &[u8]| {

@@ -1,17 +1,14 @@
 //! Confirms that this node still leads a partition, for reads that must not be stale.
+//! A leader that cannot reach the controller does not learn that a new leader has been elected. The old leader cannot
+//! commit anything, but it could serve stale reads:
+//! 1. Node 3 coordinates a group whose committed offset is 5, and is cut off from the cluster.
+//! 2. Node 1 is elected and commits offset 9.
+//! 3. A consumer fetches its offset from node 3, and processes records 5 to 8 a second time.
 //!
-//! A leader that is partitioned from the controller does not learn of its successor. It cannot commit anything, but it
-//! could serve stale reads:
-//!
-//! ```text
-//! node 3 coordinates a group whose offset is 5, and is cut off
-//! node 1 is elected, and commits offset 9
-//! a consumer asks node 3 where to begin, and processes records 5 to 8 a second time
-//! ```
-//!
-//! Except in an unclean election, the successor is one of the replicas in this leader's view of the ISR or ELR. So the
-//! leader asks each of them whether it knows a newer epoch, as in Raft's ReadIndex. OffsetForLeaderEpoch works for this
-//! because a broker compares the epoch before it checks whether it is the leader (KIP-320).
+//! Except in an unclean election, the new leader is one of the replicas in the old leader's view of the ISR or ELR. The
+//! leader therefore asks each of these replicas whether it knows a newer epoch, as in Raft's ReadIndex. It asks with
+//! OffsetForLeaderEpoch, which even a follower can answer usefully, because a broker compares the epoch before it
+//! checks whether it is the leader (KIP-320).
 
 use metadata::MetadataImage;
 use network::TimerPool;
@@ -24,15 +21,16 @@ use std::time::Duration;
 use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 const VERSION: i16 = 4;
-/// The overall timeout. Longer than the default broker session timeout, so that an unresponsive replica leaves the ISR
-/// within it.
+/// The overall timeout for confirming leadership. It is longer than the default broker session timeout, so that an
+/// unresponsive replica leaves the ISR before the confirmation times out.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The request timeout for each replica.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The backoff before querying unconfirmed replicas again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Returns the entries of `claimed` confirmed within [`CONFIRM_TIMEOUT`] to have had no successor before this call.
+/// Checks that this node is still the leader for each partition and epoch in `claimed`. Returns the entries for which
+/// it confirmed, within [`CONFIRM_TIMEOUT`], that no newer leader had been elected before this call.
 pub(crate) async fn confirm_leadership(
     manager: &ReplicaManager,
     timers: &TimerPool,
@@ -60,7 +58,8 @@ pub(crate) struct LeaderEpochSnapshot {
 }
 
 impl LeaderEpochSnapshot {
-    /// Returns the current leadership, or `None` if no other node has a replica and so there can be no successor.
+    /// Returns the partition's current leader epoch from `image`. Returns `None` if no other node has a replica,
+    /// because no other node can then become leader and no confirmation is needed.
     pub fn from_image(image: &MetadataImage, topic: &'static str, index: i32) -> Option<LeaderEpochSnapshot> {
         let known = image.topics().by_name(topic)?;
         let partition = known.partition(index).filter(|partition| partition.replicas.len() > 1)?;
@@ -86,7 +85,8 @@ impl LeaderEpochSnapshot {
         false
     }
 
-    /// Returns the nodes eligible for election, or `None` if this node knows that the epoch has ended.
+    /// Returns the nodes that could be elected as the next leader, or `None` if this node already knows that its leader
+    /// epoch has ended.
     fn candidates(&self, manager: &ReplicaManager) -> Option<BTreeSet<NodeId>> {
         let replica = manager.partitions.get(self.topic_id, self.index)?.view(self.topic_id);
         let image = manager.context.quorum.borrow_image();
@@ -95,8 +95,10 @@ impl LeaderEpochSnapshot {
         (replica.is_local_leader && replica.leader_epoch == self.epoch).then(|| all.copied().collect())
     }
 
-    /// Returns the error codes from `node` for this epoch and the next; empty if it does not respond. The first code
-    /// alone cannot distinguish a follower from a node that no longer hosts a replica.
+    /// Sends OffsetForLeaderEpoch to `node` for both this leader epoch and the next one, and returns the two error
+    /// codes. Returns an empty list if `node` does not respond.
+    /// Both epochs are needed, because the first error code alone cannot distinguish a follower from a node that no
+    /// longer hosts a replica.
     async fn query_replica(&self, manager: &ReplicaManager, node: NodeId) -> Vec<ErrorCode> {
         let partition_request = |current_leader_epoch| OffsetForLeaderPartition {
             partition: self.index,

@@ -1,9 +1,10 @@
-//! Delays responses that name brokers until those brokers are known to be alive.
-//!
-//! A client whose broker has died immediately asks another broker for the new leader, before one can have been elected.
-//! A response that still names the dead broker would stall the client: librdkafka retries only a second or two later.
-//! So the response waits for a liveness probe of each other broker, and for the controller's decision on any broker
-//! that fails the probe. Requests that arrive in the meantime share the next round of probes.
+//! Delays responses that list brokers until those brokers are known to be alive.
+//! When a broker dies, its clients immediately ask another broker for the new leader, before one can have been elected.
+//! A response that still lists the dead broker would stall the client, because librdkafka waits a second or two before
+//! it asks again.
+//! The response therefore waits for a liveness probe of every other broker. If a probe fails, the response also waits
+//! for the controller to decide whether to fence that broker. Requests that arrive in the meantime share the next round
+//! of probes.
 
 use crate::Broker;
 use crate::request::caller::Caller;
@@ -15,11 +16,13 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant};
 
-/// The liveness probe timeout. A broker that takes longer is assumed to be alive and is left to its session timeout.
+/// The liveness probe timeout. A broker that does not answer in time is assumed to be alive. If it is in fact dead, it
+/// is fenced when its session times out.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long to wait for the controller's decision on a dead broker. The controller may have died with it.
+/// How long to wait for the controller to fence a broker that failed its liveness probe. The wait is limited because
+/// the controller may have died along with the broker.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay between probe rounds while the controller has not decided.
+/// The delay between rounds of liveness probes while waiting for the controller to fence a dead broker.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The requests that are waiting for liveness probes.
@@ -33,7 +36,8 @@ struct ProbeWaiters {
 }
 
 impl LivenessProbes {
-    /// Registers for a probe round that starts after this call. The flag is true if the caller must run the round.
+    /// Registers for the next round of liveness probes that starts after this call. Returns a receiver that fires when
+    /// the round ends, and `true` if the caller must start the round itself.
     fn join(&self) -> (oneshot::Receiver<()>, bool) {
         let (tx, is_over) = oneshot::channel();
         let mut rounds = self.0.lock();
@@ -67,7 +71,7 @@ pub(crate) fn reply_after_probes(
         if is_first {
             tokio::task::spawn_local(run_probes(Arc::clone(&broker)));
         }
-        // A round that takes longer than this yields no new information.
+        // Respond even if the probes time out, because waiting longer would yield no new information about the brokers.
         let _in_time = caller.timers().timeout(2 * FENCING_TIMEOUT, is_over).await;
         let reply = respond(&broker, &caller);
         await_response(&caller, reply).await

@@ -1,9 +1,9 @@
-//! Recently fenced brokers that are still listed in Metadata responses to librdkafka.
-//!
-//! librdkafka terminates the thread of a broker that a Metadata response no longer lists. If the same response moves
-//! that broker's partitions, the terminating thread may undo the move. The partitions then stall until the client's
-//! next topic scan, up to a second later. So the client learns the new leaders first, and that the broker is gone one
-//! session timeout later. Apache Kafka also lists a dead broker for one session timeout.
+//! Tracks recently fenced brokers, which are still listed in Metadata responses to librdkafka.
+//! librdkafka terminates a broker's thread when a Metadata response no longer lists that broker. If the same response
+//! also assigns new leaders to the broker's partitions, the terminating thread may undo the leader change. The
+//! partitions then stall until the client's next topic scan, up to a second later.
+//! To avoid this, responses report the new leaders immediately but keep listing the fenced broker for one session
+//! timeout. Apache Kafka also lists a dead broker for one session timeout.
 
 use metadata::{BrokerRegistration, MetadataImage};
 use network::ClientSoftware;
@@ -37,7 +37,7 @@ impl RecentlyFencedBrokers {
         };
         let now: BTreeMap<_, _> = image.brokers().filter_map(state).collect();
         for (node, listed) in &now {
-            // A single node fences itself on every stop and start.
+            // Do not log the fencing in a single-node cluster, where the broker is fenced on every restart.
             if listed.is_some() && brokers.get(node) == Some(&None) && image.brokers().count() > 1 {
                 tracing::info!(broker = %node, "broker fenced (process exited or session expired)");
             }

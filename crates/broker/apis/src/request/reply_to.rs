@@ -1,4 +1,4 @@
-//! Response addressing: which request a response belongs to, and its version and encoding.
+//! Holds the request header fields that are needed to encode a response: the API key, version and correlation ID.
 
 use crate::request::caller::Caller;
 use network::{FileRange, FileSplice, OutgoingResponse, ProtocolError, Reply};
@@ -23,7 +23,8 @@ impl ReplyTo {
         }
     }
 
-    /// Encodes `response`, with `files` taking the place of its spliced records, in order.
+    /// Encodes `response`. Each record set marked as spliced is sent directly from the corresponding file range in
+    /// `files`, in order.
     pub(crate) fn encode(
         self,
         response: &impl Response,
@@ -47,7 +48,8 @@ impl ReplyTo {
     }
 }
 
-/// Waits for a reply's response. `None` means that the connection closes; the reason is logged.
+/// Waits until `reply` resolves to a response. If the connection must be closed instead, logs the reason and returns
+/// `None`.
 pub(crate) async fn await_response(caller: &Caller, mut reply: Reply) -> Option<OutgoingResponse> {
     while let Reply::Blocking(undecided) = reply {
         reply = undecided.await;

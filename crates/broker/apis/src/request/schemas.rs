@@ -1,5 +1,5 @@
-//! Record schema validation. The broker has no schemas itself; it queries the component of its process that reads the
-//! schema registry.
+//! Record schema validation. The broker does not store schemas itself. It gets them from the schema registry component
+//! that runs in the same process.
 
 use record::RecordView;
 use std::fmt::Debug;
@@ -10,8 +10,8 @@ pub type RecordValidator = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 
 /// This node's view of the schemas in the cluster's schema registry.
 pub trait RecordSchemas: Debug + Send + Sync {
-    /// Returns a validator for the records of one batch. `parts` specifies whether keys and values, respectively, must
-    /// reference a schema.
+    /// Returns a validator for the records of one batch. `parts.0` is whether keys must reference a schema, and
+    /// `parts.1` is whether values must.
     fn record_validator(&self, topic: &str, parts: (bool, bool)) -> RecordValidator;
 
     /// Loads all schemas registered so far. Fails with an error message if they cannot be read.

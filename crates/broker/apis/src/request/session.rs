@@ -23,7 +23,8 @@ pub struct EventLoopState {
     timers: TimerPool,
     authorization: Arc<Authorization>,
     pub(super) throttle: Arc<Throttle>,
-    /// The memory address of the partition last produced to. Used only for comparison.
+    /// The memory address of the partition that this event loop last produced to. It is only compared with other
+    /// addresses and is never dereferenced.
     last_produced_partition: Cell<usize>,
 }
 
@@ -72,7 +73,8 @@ pub struct Session {
     identity: Arc<Identity>,
     /// The SASL state, if the listener requires authentication.
     sasl: Option<Box<SaslSessionState>>,
-    /// The reason to reject every request: the client certificate maps to no principal.
+    /// If set, every request on this connection is rejected with this reason. This happens when the client's
+    /// certificate maps to no principal.
     rejection_reason: Option<Box<str>>,
     /// The share group members that fetch on this connection.
     share_members: Option<Box<coordinator_runtime::share_partitions::Connection>>,
@@ -184,7 +186,7 @@ mod tests {
     use std::rc::Rc;
 
     #[test]
-    fn caller_keeps_client_id_of_its_own_request() {
+    fn caller_client_id_is_not_changed_by_later_request_on_same_connection() {
         let to = ReplyTo { key: ApiKey::Fetch, version: 11, correlation_id: 7 };
         let file = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/d\n";
         let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;

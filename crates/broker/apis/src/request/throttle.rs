@@ -1,8 +1,8 @@
-//! Client quota enforcement (KIP-219). Each response is sent immediately with a throttle time, and the connection is
+//! Client quota enforcement (KIP-219). A response is sent immediately with a throttle time, and the connection is then
 //! muted until that time has passed.
-//!
-//! A Fetch response is counted once it is built, so the first batch always gets through. Request time counts while a
-//! request occupies its event loop, not while it waits. Without quotas, the cost is one flag check.
+//! A Fetch response is charged after it is built, so a consumer always receives at least its first batch. A request is
+//! charged for the time that it occupies its event loop, but not for time spent waiting. If no quotas are configured,
+//! enforcement costs only one flag check.
 
 use crate::Broker;
 use crate::request::caller::{Caller, Identity};
@@ -19,8 +19,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use types::{ApiError, ErrorCode, Monotonic};
 
-/// The APIs whose partitions count against `controller_mutation_rate`, each with the first version whose clients handle
-/// a quota error (KIP-599). Older versions are only throttled afterward.
+/// The APIs that are charged against `controller_mutation_rate`, each with the first version in which clients handle
+/// THROTTLING_QUOTA_EXCEEDED (KIP-599). A request of an older version is always executed, and its client is throttled
+/// afterward.
 const CONTROLLER_MUTATION_APIS: [(ApiKey, i16); 3] =
     [(ApiKey::CreateTopics, 6), (ApiKey::DeleteTopics, 5), (ApiKey::CreatePartitions, 3)];
 
@@ -35,7 +36,8 @@ pub fn table(image: &MetadataImage) -> Table {
     let mut table = Table::default();
     for entity in image.quota_entities() {
         let parts = entity.iter().map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
-        // An entity type known only to another version matches no client here.
+        // Skip quotas with an unknown entity type, which another software version may have written. They cannot match
+        // any client of this node.
         let Some(parts) = parts.collect::<Option<Entity>>() else { continue };
         image.entity_quotas(entity).for_each(|(name, value)| table.set(&parts, name, value));
     }
@@ -60,8 +62,8 @@ impl Throttle {
         self.is_enabled.load(Ordering::Acquire)
     }
 
-    /// Returns the maximum record bytes for one response to a consumer: one second of its quota. More would throttle
-    /// the consumer for several seconds after each response.
+    /// Returns the maximum number of record bytes in one response to this consumer, which is one second's worth of its
+    /// quota. A larger response would get the consumer throttled for several seconds.
     pub(crate) fn max_response_bytes(&self, caller: &Caller) -> usize {
         if !self.is_enabled() {
             return usize::MAX;
@@ -106,8 +108,8 @@ pub(crate) struct QuotaUsage {
 }
 
 impl QuotaUsage {
-    /// Charges the bytes of a Produce request on arrival. Its response waits for the disk, and until then the
-    /// connection's next requests would be accepted over the quota.
+    /// Charges the bytes of a Produce request as soon as it arrives. The response has to wait for the disk, so charging
+    /// at response time would let further requests on the connection exceed the quota in the meantime.
     pub(crate) fn charge_produced_bytes(&mut self, now: Monotonic, bytes: usize) {
         let (user, client_id) = (self.identity.principal.as_borrowed().name, self.identity.client_id.as_str());
         let meters = &self.broker.throttle.meters;

@@ -14,7 +14,8 @@ pub struct QueuedAction<M: HostedStateMachine> {
     pub(crate) action: M::PostCommitAction,
 }
 
-/// The post-commit actions of all shards of one type. Each shard has few: one per transaction that is ending.
+/// The queued post-commit actions of all shards of one coordinator type. The queue stays short, because a shard has
+/// only one action for each transaction that is ending.
 pub struct PostCommitQueue<M: HostedStateMachine> {
     waker: Arc<CoordinatorWaker>,
     actions: Mutex<Vec<QueuedAction<M>>>,

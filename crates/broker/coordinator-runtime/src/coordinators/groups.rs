@@ -24,7 +24,7 @@ impl HostedStateMachine for Groups {
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, InternalTopicError> {
         match Record::decode(key, value) {
             Ok(record) => Ok(Some(record)),
-            // A record type from a later Kafka version.
+            // Skip unknown record types, which a later Kafka version may have written.
             Err(group_coordinator::record::RecordError::UnknownType(_)) => Ok(None),
             Err(error) => Err(error.to_string().into()),
         }

@@ -24,17 +24,19 @@ type ReadyReplies<M> = Vec<(ReplyWaiter<M>, Result<<M as StateMachine>::Reply, A
 /// The maximum number of batches whose commit latency is measured concurrently. Further batches are not measured.
 const MAX_TIMED_BATCHES: usize = 64;
 
-/// The delay before the second reload after consecutive failed appends, ms. It doubles up to the maximum.
+/// The initial backoff (ms) before reloading a shard whose appends keep failing. The first reload is immediate. The
+/// second waits this long, and each further one waits twice as long, up to `MAX_RELOAD_BACKOFF_MS`.
 const RELOAD_BACKOFF_MS: i64 = 100;
 const MAX_RELOAD_BACKOFF_MS: i64 = 2_000;
-/// How often a shard with an expired timer checks whether its ISR is large enough again, ms.
+/// How often (ms) a shard checks whether its partition has enough in-sync replicas again, while it is deferring expired
+/// timers for that reason.
 const MIN_ISR_CHECK_MS: i64 = 250;
 
 /// The shard states reported in metrics.
 pub(super) const STATES: [&str; 3] = ["loading", "active", "closed"];
 
 enum ShardState<M: HostedStateMachine> {
-    /// Waiting to be loaded by the coordinator thread, no earlier than this time.
+    /// The shard is waiting for the coordinator thread to load it. Loading starts no earlier than the given time.
     Loading(Monotonic),
     Open(Box<Shard<M>>),
     /// Leadership was lost or the log directory failed. This state is final.
@@ -66,15 +68,15 @@ impl PendingMetadataUpdate {
     }
 }
 
-/// A shard on its partition.
+/// Runs one coordinator shard and stores its records in the shard's partition of the internal topic.
 pub(super) struct ShardRuntime<M: HostedStateMachine> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     inner: Mutex<Inner<M>>,
-    /// Pending metadata. It has its own lock, taken after `inner`, so that publishing metadata never waits for the
-    /// state machine.
+    /// The metadata changes not yet applied to the state machine. They have their own lock, so that publishing metadata
+    /// never waits for the state machine. When both locks are needed, lock `inner` first.
     pending_metadata: Mutex<PendingMetadataUpdate>,
     action_queue: Arc<PostCommitQueue<M>>,
     /// The shard's next deadline, readable without the lock; `u64::MAX` if there is none.
@@ -95,7 +97,8 @@ impl<M: HostedStateMachine> Inner<M> {
         std::mem::take(&mut self.pending_requests).into_values().map(|waiter| (waiter, Err(error.clone()))).collect()
     }
 
-    /// Flushes the state machine's counters to the metrics, drops it and enters `phase`.
+    /// Flushes the state machine's counters to the metrics, drops the state machine, and changes the shard's state to
+    /// `phase`.
     fn end(&mut self, phase: ShardState<M>, metrics: &Metrics) {
         if let ShardState::Open(shard) = &mut self.state {
             shard.run_operation(|machine, _| machine.flush_metrics(metrics));
@@ -155,15 +158,16 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         untold.topics.extend(topics);
     }
 
-    /// Applies the queued metadata changes to the state machine. Called by the coordinator thread, or by a request that
-    /// arrives first: its client may already have had a change acknowledged and must not be served from older metadata.
+    /// Applies the queued metadata changes to the state machine.
+    /// The coordinator thread normally calls this, but a request that arrives earlier calls it too. That request's
+    /// client may already have seen the change acknowledged, so it must not be served from older metadata.
     pub(super) fn apply_metadata(&self, now: Now) {
         if !self.pending_metadata.lock().is_new {
             return;
         }
         self.run_operation(now, |machine, now, effects| {
-            // The changes are taken under the shard's lock, so a request that finds none pending is processed after
-            // them.
+            // Take the changes while holding the shard's lock. A concurrent request that finds no pending changes then
+            // cannot run until these changes have been applied.
             let (image, topics) = self.pending_metadata.lock().take();
             machine.on_metadata(now, &image, &topics, effects);
         });
@@ -240,8 +244,8 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         }
     }
 
-    /// Fires expired timers. They are deferred while the partition is under min ISR, because most of them write and
-    /// each failed write forces a reload.
+    /// Fires expired timers. Timers are deferred while the partition has too few in-sync replicas, because most timers
+    /// write a record and each failed write forces the shard to reload.
     pub(super) fn tick(&self, now: Now) {
         if self.next_deadline().is_none_or(|at| at > now.mono) {
             return;
@@ -290,8 +294,9 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
             .collect()
     }
 
-    /// Returns the offset up to which this shard's records are committed. A leader change reaches the partition first,
-    /// and from then on nothing more is known to be committed. Pending requests fail when the shard closes.
+    /// Returns the offset up to which this shard's records are known to be committed.
+    /// The partition learns of a leader change before the shard does. From then on this function returns zero, so no
+    /// further request is acknowledged. The pending requests fail when the shard is closed.
     fn committed(&self) -> Offset {
         self.partition.high_watermark_in_epoch(self.epoch).unwrap_or(Offset::ZERO)
     }
@@ -302,10 +307,11 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         }
     }
 
-    /// Handles a failed append. The state machine is now ahead of its log, so it is discarded and reloaded, with
-    /// back-off while appends keep failing. Waiting requests get a retriable error.
+    /// Handles a failed append. The state machine now contains changes that are not in the log, so it is discarded and
+    /// reloaded from the log. Reloads back off while appends keep failing. Waiting requests get a retriable error.
     fn on_append_failure(&self, inner: &mut Inner<M>, now: Now, error: &ApiError) -> ReadyReplies<M> {
-        // A leader change reaches the partition before its coordinator.
+        // NOT_LEADER_OR_FOLLOWER is expected, because the partition learns of a leader change before the coordinator
+        // does. Log it, and repeated failures, only at debug level.
         if error.code == ErrorCode::NotLeaderOrFollower || inner.reload_backoff_ms > 0 {
             tracing::debug!(partition = %self.partition.tp, %error, "coordinator append failed");
         } else {

@@ -70,8 +70,8 @@ impl LocalMarkerWrites {
         writing
     }
 
-    /// Returns whether every marker is committed or has failed. If not, `signal` is notified when it is worth checking
-    /// again.
+    /// Returns whether every marker has been committed or has failed. If some are still pending, `signal` is notified
+    /// when their state may have changed.
     pub fn poll_complete(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         signal.wake_after(self.open.len());
         let codes = &mut self.codes;
@@ -143,7 +143,8 @@ impl MarkerTransaction {
             tracing::debug!(id = %telemetry::sanitize(&self.id), %topic, partition, ?code, "transaction marker write finished");
             let list = match code {
                 ErrorCode::None => &mut written,
-                // The producer has since been fenced on that partition, so the transaction is no longer open there.
+                // The partition has already seen a newer epoch of this producer, so the transaction is no longer open
+                // there.
                 ErrorCode::InvalidProducerEpoch => {
                     tracing::warn!(id = %telemetry::sanitize(&self.id), %topic, partition, "transaction ended before its marker arrived");
                     &mut written
@@ -172,7 +173,8 @@ struct InFlightTxnMarkers {
 #[derive(Default)]
 pub struct PendingTxnMarkers(Mutex<Vec<InFlightTxnMarkers>>);
 
-/// The markers of one iteration that go to other nodes, by leader.
+/// The transaction markers that one iteration of the coordinator thread must send to other nodes, grouped by partition
+/// leader.
 type RemoteMarkersByLeader = BTreeMap<NodeId, Vec<(MarkerTransaction, WritableTxnMarker<'static>)>>;
 
 /// Runs one iteration: starts the marker writes that shards have requested and reports those that completed.
@@ -197,7 +199,8 @@ pub fn run_once(coordinators: &Arc<Coordinators>) {
     elsewhere.into_iter().for_each(|(node, markers)| send_markers(coordinators, node, markers));
 }
 
-/// Writes one transaction's markers to local partitions and adds the rest to `elsewhere`.
+/// Writes one transaction's markers to the partitions that this node leads. Markers for partitions led by other nodes
+/// are added to `elsewhere`.
 fn dispatch_markers(
     coordinators: &Arc<Coordinators>,
     action: QueuedAction<Transactions>,
@@ -234,8 +237,9 @@ fn dispatch_markers(
     (!local.is_empty()).then(|| write_local(coordinators, txn, end, markers.version >= 2, local))
 }
 
-/// Returns whether a partition missing from the published metadata was deleted. It may instead have been created by the
-/// same change that moved the shard to this node.
+/// Returns whether a partition that is missing from the published metadata has been deleted.
+/// Checks the latest committed metadata, because the partition may instead be new: the metadata change that moved the
+/// shard to this node may also have created the partition.
 fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool {
     coordinators
         .context

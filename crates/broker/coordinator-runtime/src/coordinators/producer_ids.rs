@@ -17,8 +17,9 @@ impl ProducerIds {
         self.remaining.lock().next().map(ProducerId)
     }
 
-    /// Switches to `block` and returns its first ID. If a concurrent request also obtained a block, the remainder of
-    /// that one is discarded: IDs are plentiful, and none may be assigned twice.
+    /// Replaces the current block of producer IDs with `block` and returns its first ID.
+    /// If a concurrent request has just installed another block, the unused IDs of that block are discarded. Wasting
+    /// IDs is harmless, whereas assigning one twice is not.
     pub(crate) fn refill(&self, block: Range<i64>) -> Option<ProducerId> {
         let mut rest = self.remaining.lock();
         *rest = block;

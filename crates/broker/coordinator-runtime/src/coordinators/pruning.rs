@@ -47,7 +47,7 @@ impl StatePruning {
                 delete(coordinators, prune);
                 false
             }
-            // The shard has moved; its next leader prunes the log.
+            // The shard has moved to another node, and the new leader will prune the log.
             Ok(Err(_)) | Err(TryRecvError::Closed) => false,
         });
         let due = state.next_check.unwrap_or_else(|| now.plus_millis(PRUNE_INTERVAL_MS));
@@ -86,7 +86,8 @@ fn delete(coordinators: &Coordinators, prune: &PendingPrune) {
             Ok(partition.dir())
         });
     match deleted {
-        // No need to wait: any remaining records are deleted by the next prune.
+        // Do not wait for the new log start offset to be persisted. If any old records remain, the next prune deletes
+        // them.
         Ok(dir) => drop(coordinators.replica_manager.log_dirs[dir].flusher.request_log_start_checkpoint()),
         Err(error) => tracing::warn!(%error, "failed to prune {}-{}", ShareStates::TOPIC, prune.index),
     }

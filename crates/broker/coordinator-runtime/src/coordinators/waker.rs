@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use types::{Clock, Monotonic};
 
-/// The maximum time between iterations, so that a clock jump does no harm.
+/// The maximum time that the coordinator thread sleeps between iterations. It limits how long a clock jump can delay a
+/// timer.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Wakes the coordinator thread for deadlines and new work.
@@ -13,8 +14,8 @@ const MAX_SLEEP: Duration = Duration::from_secs(1);
 pub struct CoordinatorWaker {
     state: Mutex<State>,
     wakeup: Condvar,
-    /// The thread's next wake-up time. `u64::MAX` while it is running, so that no deadline set in the meantime is
-    /// missed.
+    /// When the coordinator thread will next wake up. The value is `u64::MAX` while the thread is running, so that any
+    /// deadline set during an iteration triggers another iteration.
     next_wakeup: AtomicU64,
 }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use types::{NodeId, Uuid};
 
-/// The request timeout. Prometheus' default scrape timeout is 10 s.
+/// The timeout for a lag query to another node. It is well below Prometheus' default scrape timeout of 10 seconds.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A ListOffsets version that identifies topics by name.
 const VERSION: i16 = 9;
@@ -43,7 +43,8 @@ pub struct GroupPartitionLag {
     id: Uuid,
     /// The partition index.
     pub partition: i32,
-    /// The committed offset. For a share group, the start offset once the share coordinator has reported it.
+    /// The group's committed offset. For a share group, this is the share partition's start offset, which is `None`
+    /// until the share coordinator has reported it.
     pub committed: Option<i64>,
     is_share: bool,
     /// The number of records after the start offset that a share group has completed.
@@ -95,13 +96,15 @@ pub fn consumed_partitions<'a>(
     })
 }
 
-/// Computes the lag for all `entries`. `exact_timestamp` takes longer and is meant for describing a single group.
+/// Computes the lag of every entry in `entries`. Setting `exact_timestamp` gives exact record timestamps but takes
+/// longer, so use it only when describing a single group.
 pub async fn count(coordinators: &Arc<Coordinators>, entries: &mut [GroupPartitionLag], exact_timestamp: bool) {
     for entry in entries.iter_mut().filter(|entry| entry.is_share) {
         fetch_share_position(coordinators, entry).await;
     }
     let mut elsewhere: BTreeMap<NodeId, Vec<&mut GroupPartitionLag>> = BTreeMap::new();
-    // Groups at the same offset share one log scan, as they do with a remote leader.
+    // Cache the results for local partitions, so that groups with the same committed offset share one log scan. Queries
+    // to remote leaders are deduplicated in the same way.
     let mut local_results: BTreeMap<(Uuid, i32, i64), Option<LagResponse>> = BTreeMap::new();
     let mut budget = YieldBudget::new(&coordinators.context.clock);
     for entry in entries {
@@ -147,8 +150,8 @@ async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut Grou
 /// The entries to query, by partition and then by offset.
 type LagQueriesByPartition<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut GroupPartitionLag>>>;
 
-/// Sends each leader one request for all its partitions, concurrently. Repeats if a partition has more offsets than fit
-/// in one query.
+/// Queries all remote leaders concurrently, with one request per leader for all of its partitions. Sends further
+/// requests if a partition has more distinct committed offsets than fit in one query.
 async fn query_leaders(
     coordinators: &Coordinators,
     mut elsewhere: BTreeMap<NodeId, Vec<&mut GroupPartitionLag>>,

@@ -106,7 +106,8 @@ async fn describe(
     let trend = if hidden == 0 { trend } else { Trend::from_samples(std::iter::empty()) };
     let mut report = report::described(now, &partitions, &trend, &history);
     if hidden > 0 {
-        // Kafka omits these topics silently, so a reset of "all" offsets misses some.
+        // Report how many topics were hidden because the caller may not describe them. Kafka omits such topics
+        // silently, so a user who resets "all" offsets misses some without knowing.
         report["hidden_topics"] = json!(hidden);
     }
     Some(report)
@@ -121,7 +122,7 @@ async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Chu
     }
     let mut found = std::collections::BTreeMap::new();
     let mut see = |key: &[u8], value: Option<&[u8]>| {
-        // Most records belong to other groups.
+        // Check the end of the key before decoding the record, because most records belong to other groups.
         if key.ends_with(group.as_bytes())
             && let Some((_, chunk)) = Chunk::read(key, value).filter(|(chunk_group, _)| *chunk_group == group)
         {

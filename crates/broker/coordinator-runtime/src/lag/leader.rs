@@ -16,11 +16,14 @@ struct LagScanBudget {
     bytes_after_large_batch: usize,
 }
 
-/// The budget for per-minute samples and metrics scrapes. Batch headers are enough, so reads can be short.
+/// The log scan budget for per-minute lag samples and metrics scrapes. These need only batch headers, so the reads are
+/// small.
 const QUICK_BUDGET: LagScanBudget = LagScanBudget { max_reads: 16, bytes: 8 << 10, bytes_after_large_batch: 1 << 10 };
-/// The budget for describing a group. Reading a complete batch gives exact record timestamps.
+/// The log scan budget for describing a single group. The reads are large enough to cover complete batches, which gives
+/// exact record timestamps.
 const EXACT_BUDGET: LagScanBudget = LagScanBudget { max_reads: 64, bytes: 64 << 10, bytes_after_large_batch: 64 << 10 };
-/// A range of up to this many offsets is scanned in any log, because its transactional producers may have expired.
+/// Offset ranges up to this size are always scanned, even if the log appears to have no gaps. The log may still contain
+/// transaction markers from producers whose state has expired.
 const ALWAYS_SCAN_OFFSETS: i64 = 10_000;
 /// The maximum bytes that one log read covers, including batches skipped by their headers.
 const MAX_SCANNED_BYTES: usize = 64 << 20;
@@ -45,11 +48,12 @@ pub fn handle_lag_query(partition: &Arc<Partition>, question: &LagRequest) -> Re
     Ok(LagResponse { log, readable: readable.collect() })
 }
 
-/// Scans the batches between two offsets within the budget. Where the log cannot be read, each offset counts as a
-/// record.
+/// Scans the batches from offset `from` to `end`, within `budget`, and counts their records. For any part of the range
+/// that cannot be read, each offset is counted as one record.
 fn scan_records(partition: &Arc<Partition>, from: i64, end: i64, budget: LagScanBudget) -> ReadableRecords {
     let mut walk = BatchScan::new(from, end);
-    // If every offset has a record, only the first record's timestamp is needed.
+    // If the log has no gaps, the record count follows from the offsets. A single read is then enough, to get the first
+    // record's timestamp.
     let is_plain = end - from > ALWAYS_SCAN_OFFSETS && !partition.may_have_gaps();
     let (mut reads, mut bytes) = (if is_plain { 1 } else { budget.max_reads }, vec![0; budget.bytes]);
     let with_aborted = end - from <= MAX_ABORTED_LOOKUP_OFFSETS;
@@ -64,7 +68,8 @@ fn scan_records(partition: &Arc<Partition>, from: i64, end: i64, budget: LagScan
             follower: None,
             leader_only: true,
         };
-        // The log may have changed since, its disk may have failed, or the records may be in tiered storage.
+        // Stop scanning if the read fails. The log may have changed since the scan began, its disk may have failed, or
+        // the records may be in tiered storage.
         let Ok(read) = partition.read(&request) else { break };
         let Some(slice) = read.slice else { break };
         let aborted = read.aborted.unwrap_or_default();

@@ -1,5 +1,6 @@
-//! The topic that stores lag history. It is an ordinary compacted topic, which any client may read and which carries
-//! over in a migration to Kafka. A group's records have the same partition number as in `__consumer_offsets`.
+//! The topic that stores consumer lag history.
+//! It is an ordinary compacted topic, so any client may read it and it survives a migration to Kafka. A group's history
+//! is stored in the partition that has the same number as the group's `__consumer_offsets` partition.
 
 use crate::Coordinators;
 use crate::coordinators::HostedStateMachine;
@@ -27,7 +28,8 @@ const PRODUCE_VERSION: i16 = 11;
 const FETCH_VERSION: i16 = 12;
 /// The number of bytes per log read.
 const READ_BYTES: usize = 1 << 20;
-/// The record bytes per batch, excluding the last record. The resulting batch fits Kafka's `max.message.bytes`.
+/// The size at which a batch is closed. The last record can exceed this limit, but the batch still fits within Kafka's
+/// `max.message.bytes`.
 const BATCH_BYTES: usize = 256 << 10;
 const RECORD_BYTES_MAX: usize = 16 << 20;
 
@@ -174,7 +176,8 @@ pub(super) async fn read(
     }
 }
 
-/// Reads some bytes starting at `at`; empty at the log end. If the log starts later, reads from the log start offset.
+/// Reads the next chunk of partition `index`, starting at offset `at`. Returns no bytes at the end of the log. If `at`
+/// is below the log start offset, reads from the log start offset.
 async fn read_next(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, InternalTopicError> {
     let leader = leader(coordinators, index).ok_or("the partition does not exist")?;
     if leader == coordinators.context.node_id {

@@ -1,7 +1,8 @@
-//! Samples the lag of each group that this node coordinates once a minute, and writes its history.
-//!
-//! Groups are staggered across the minute so that a thousand of them do not cause a load spike. History records
-//! overwrite existing ones, so a shard's log is read before any of its groups is sampled.
+//! Samples the lag of each group that this node coordinates once a minute, and writes the samples to the lag history
+//! topic.
+//! Sample times are staggered across the minute, so that a thousand groups do not cause a load spike. A new history
+//! record overwrites the previous record with the same key, so a shard's stored history must be loaded before any of
+//! its groups is sampled.
 
 use super::count::GroupPartitionLag;
 use super::{count, log};
@@ -18,7 +19,8 @@ use types::Timestamp;
 
 /// How often the sampler checks which groups are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of groups sampled per iteration. The rest are sampled a second later.
+/// The maximum number of groups sampled per iteration. Any other groups that are due wait for the next iteration, one
+/// second later.
 const MAX_GROUPS_PER_ITERATION: usize = 500;
 /// The maximum number of failed attempts to read a shard's log. After that, its groups are sampled as if they had no
 /// history.
@@ -27,7 +29,8 @@ const MAX_READ_ATTEMPTS: u32 = 60;
 const MAX_BUFFERED_RECORDS: usize = 10_000;
 /// The time allowed for flushing buffered records on shutdown.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
-/// The part of each minute over which groups are spread. The margin keeps a late sample out of the next minute.
+/// The first part of each minute, over which the groups' sample times are spread. The remaining 10 seconds are a
+/// margin, so that a delayed sample still falls within the same minute.
 const STAGGER_WINDOW_MS: i64 = 50_000;
 
 /// The histories of the groups that this node coordinates.
@@ -45,7 +48,7 @@ struct State {
 #[derive(Default)]
 struct Shard {
     groups: BTreeMap<Arc<str>, GroupHistory>,
-    /// Whether the log has been read, so that groups continue their stored history.
+    /// Whether the shard's stored lag history has been loaded. Its groups are not sampled until then.
     is_read: bool,
     /// The number of failed attempts to read the log.
     read_failures: u32,
@@ -78,7 +81,8 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
         () = sampling => {}
         _ = ended => {}
     }
-    // If nothing was written yet, do not create the topic just for a few minutes of history.
+    // Flush only if the history topic already exists. It is not worth creating the topic during shutdown for a few
+    // minutes of history.
     if log::topic_exists(&coordinators.context.image()) {
         coordinators.lag_histories.0.lock().close(|_| true);
         if tokio::time::timeout(FLUSH_MAX, write(&coordinators)).await.is_err() {
@@ -110,7 +114,7 @@ async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
 
 /// Returns a group's most recent scheduled sample time. Groups are spread over the minute by a hash of their ID.
 fn last_sample_time(id: &str, now: Timestamp) -> i64 {
-    // FNV-1a also spreads names that differ only in their last characters.
+    // Use FNV-1a, which gives well-separated hashes even for group IDs that differ only in their last characters.
     let hash =
         id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
     let offset_ms = (hash % STAGGER_WINDOW_MS.unsigned_abs()).cast_signed();
@@ -118,8 +122,8 @@ fn last_sample_time(id: &str, now: Timestamp) -> i64 {
 }
 
 impl State {
-    /// Returns the groups that are due and the shards whose log must be read. Closes groups and shards that are no
-    /// longer on this node.
+    /// Returns the groups that are due for a lag sample, and the shards whose stored history must be loaded. Also stops
+    /// tracking the groups and shards that are no longer on this node.
     fn find_due(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<GroupToSample>, Vec<i32>) {
         let (mut due, mut local_groups) = (Vec::new(), BTreeSet::new());
         coordinators.groups.for_each_shard(|index, groups| {
@@ -146,7 +150,8 @@ impl State {
         (due, unread.collect())
     }
 
-    /// Removes the matching shards and queues their groups' unwritten chunks.
+    /// Stops tracking the shards for which `is_over` returns true, and queues the unwritten history of their groups for
+    /// writing.
     fn close(&mut self, is_over: impl Fn(i32) -> bool) {
         for (index, shard) in self.shards.extract_if(.., |index, _| is_over(*index)) {
             for (id, history) in shard.groups {
@@ -191,7 +196,8 @@ async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
     coordinators.groups.with_shard(index, |groups| known = Some(groups.ids().cloned().collect()));
     let mut state = coordinators.lag_histories.0.lock();
     let State { shards, buffered_records } = &mut *state;
-    // If the shard has moved in the meantime, its groups are unknown and must not be treated as deleted.
+    // If the shard moved to another node while its history was being read, its list of groups is unavailable. Return
+    // early, so that the groups are not mistaken for deleted ones.
     let Some((shard, known)) = shards.get_mut(&index).zip(known) else { return };
     shard.is_read = true;
     for (id, chunks) in chunks {
@@ -210,7 +216,8 @@ async fn write(coordinators: &Coordinators) {
         return;
     }
     if !log::topic_exists(&coordinators.context.image()) {
-        // If nothing was ever written, tombstones are unnecessary.
+        // The history topic does not exist yet. Do not create it just to write tombstones, because there is nothing to
+        // delete.
         if unwritten.iter().all(|(_, record)| record.value.is_none()) {
             return;
         }
@@ -224,7 +231,8 @@ async fn write(coordinators: &Coordinators) {
         if let Err(reason) = log::write(coordinators, shard, &records).await {
             tracing::debug!(shard, %reason, "failed to write group lag history");
             let mut state = coordinators.lag_histories.0.lock();
-            // Requeue ahead of newer samples, because the later record for a key wins.
+            // Put the failed records back at the front of the queue. If they were written after newer samples with the
+            // same key, they would overwrite those samples.
             records.into_iter().rev().for_each(|record| state.buffered_records.push_front((shard, record)));
             let excess = state.buffered_records.len().saturating_sub(MAX_BUFFERED_RECORDS);
             state.buffered_records.drain(..excess);
@@ -240,7 +248,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn groups_are_staggered_and_sampled_once_a_minute() {
+    fn lag_sample_times_are_spread_over_the_minute_and_repeat_every_minute() {
         let now = 1_766_448_000_000;
         let ids: Vec<String> = (0..1_000).map(|at| format!("group-{at}")).collect();
         let seconds: BTreeSet<i64> =

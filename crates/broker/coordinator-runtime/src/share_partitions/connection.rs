@@ -1,5 +1,5 @@
-//! Tracks the members whose share sessions started on a connection. When it closes, their acquired records are
-//! released.
+//! Tracks the share group members whose sessions started on a connection. When the connection closes, the records
+//! acquired by those members are released.
 
 use crate::Coordinators;
 use std::collections::BTreeSet;
@@ -28,7 +28,8 @@ impl Connection {
         self.connection_id
     }
 
-    /// Registers a member that started its session on this connection. A client has only one or a few.
+    /// Registers a member whose share session started on this connection. A connection usually has only one or a few
+    /// such members.
     pub fn add(&mut self, group: &Arc<str>, member: &Arc<str>) {
         self.members.insert((Arc::clone(group), Arc::clone(member)));
     }

@@ -1,11 +1,9 @@
-//! Dead-letter queue (KIP-1191): records that a share group gives up on are written to its dead-letter topic, with
-//! headers that identify their source. Writes run on the coordinator thread, so no client waits for them.
-//!
+//! Dead-letter queue (KIP-1191). Records that a share group gives up on are written to the group's dead-letter topic,
+//! with headers that identify their source. The writes run on the coordinator thread, so no client waits for them.
 //! A record may be dead-lettered twice if the leader fails before the share coordinator learns of the write. A record
-//! that the topic rejects is lost, as in Kafka; Thalweg reports the loss in the log and in a metric.
-//!
-//! Each write is authorized as the user who configured the topic. If this broker leads the partition, it appends
-//! directly: a single node has no credentials to connect to itself.
+//! that the dead-letter topic rejects is lost, as in Kafka. Thalweg reports the loss in its log and in a metric.
+//! Each write is authorized as the user who configured the dead-letter topic. If this broker leads the destination
+//! partition, it appends directly, because a standalone node has no credentials with which to connect to itself.
 
 use super::{HostedSharePartition, persister};
 use crate::Coordinators;
@@ -27,13 +25,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp};
 
-/// A Produce version that identifies topics by name and implies no transaction.
+/// The Produce version used for dead-letter writes. It identifies topics by name and does not implicitly add partitions
+/// to a transaction.
 const VERSION: i16 = 11;
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of attempts while the topic's leader is changing. The next constant is the backoff between them.
+/// The maximum number of write attempts while the dead-letter topic's leader is changing.
 const MAX_ATTEMPTS: u32 = 10;
 const RETRY_BACKOFF_MS: i64 = 1000;
-/// How often a local append is checked for its commit, ms.
+/// How often (ms) to check whether a dead-letter batch appended to a local partition has been committed.
 const COMMIT_CHECK_MS: i64 = 10;
 /// The maximum number of dead-letter records per request.
 const MAX_RECORDS_PER_REQUEST: i64 = 500;
@@ -89,7 +88,7 @@ impl DeadLetterWriteQueue {
         }
     }
 
-    /// Writes the records that are due and returns when the next ones are.
+    /// Writes the queued dead-letter records that are due. Returns the time at which the next queued write is due.
     pub(super) fn write_due(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
         let now = coordinators.context.clock.monotonic();
         let due: Vec<PendingDeadLetter> =
@@ -154,7 +153,8 @@ impl PendingDeadLetter {
         }
     }
 
-    /// Checks that the user who configured the dead-letter topic may write to it, and may read what is copied.
+    /// Checks that the user who configured the dead-letter topic may write to it. If records are copied into it, also
+    /// checks that the user may read the source topic.
     fn authorize(&self, coordinators: &Coordinators, image: &MetadataImage, target: &Target) -> Result<(), String> {
         let Some(author) = DeadLetterAuthor::for_group(image, &self.share_partition.key.group) else { return Ok(()) };
         let principal = Principal::parse(&author.principal)
@@ -336,7 +336,8 @@ impl PendingDeadLetter {
         let metrics = &coordinators.context.metrics.share_groups;
         let count = if is_written { &metrics.dead_letters_written } else { &metrics.dead_letters_lost };
         count.add(self.range.last.abs_diff(self.range.first) + 1);
-        // If leadership has moved, the next leader writes them again.
+        // Ignore the error if this node no longer leads the partition. The new leader writes the dead-letter records
+        // again.
         let buried =
             self.share_partition.with_state(coordinators, |share| (share.archive_dead_letters(&self.range), true));
         if let Some(write) = buried.ok().flatten().flatten() {
@@ -346,7 +347,8 @@ impl PendingDeadLetter {
     }
 }
 
-/// Validates a batch and appends it to a partition that this broker leads. Returns what remains to be committed.
+/// Validates a batch and appends it to a partition that this broker leads. Returns the partition and, if the batch is
+/// not committed yet, the offset to wait for.
 fn append(
     coordinators: &Coordinators,
     topic: &str,

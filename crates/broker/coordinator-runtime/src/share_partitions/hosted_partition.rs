@@ -16,7 +16,7 @@ enum LoadState {
     /// The state is being read from the share coordinator.
     Loading,
     Open(Box<SharePartition>),
-    /// The next fetch reloads the share partition.
+    /// The share partition was closed with this error. The next fetch loads it again.
     Closed(ApiError),
 }
 
@@ -146,7 +146,8 @@ impl HostedSharePartition {
         }
     }
 
-    /// Releases records. The release takes effect immediately, whether or not the share coordinator persists it.
+    /// Makes acquired records available for delivery again. The release takes effect immediately, whether or not the
+    /// share coordinator persists it.
     fn release_records(
         self: &Arc<Self>,
         coordinators: &Arc<Coordinators>,
@@ -195,9 +196,9 @@ async fn read(
         return Err(persister::unexpected_reply_error());
     };
     let start = if start == UNINITIALIZED_START_OFFSET {
-        // Persist the start offset immediately. Otherwise a group whose members return later, or to another leader,
-        // would start at the log end again and skip the records in between. Kafka persists it with the first
-        // acknowledgement.
+        // Persist the initial start offset immediately, whereas Kafka persists it with the first acknowledgement. If it
+        // were not persisted, members that reconnect later or fetch from a new leader would start at the new log end
+        // and skip the records in between.
         let start = initial_start_offset(coordinators, share_partition)?;
         let written = StateUpdate {
             state_epoch,
@@ -254,8 +255,9 @@ pub async fn persist(
     .await;
     let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &share_partition.key.group);
     let now = coordinators.context.clock.monotonic();
-    // A share partition closed in the meantime has nothing to complete. With key ordering, a finished record unblocks
-    // its key.
+    // Ignore the error if the share partition was closed during the write, because there is then nothing to update.
+    // With key ordering, always wake waiting fetches, because finishing a record unblocks the next record with the same
+    // key.
     let _closed = share_partition.with_state(coordinators, |share| {
         let is_free = share.complete_write(now, &settings.limits, &write, written.is_ok());
         ((), is_free || settings.preserves_key_order)

@@ -124,8 +124,8 @@ pub fn submit_local(
     })
 }
 
-/// Writes to the share coordinator without waiting for the result. If the write is lost, a record is delivered once
-/// more than its delivery count shows.
+/// Sends a state update to the share coordinator without waiting for the result. If the update is lost, a record's
+/// delivery count ends up one lower than its actual number of deliveries.
 pub fn send(coordinators: &Arc<Coordinators>, key: &Key, written: StateUpdate) {
     let lost = |reason: &dyn std::fmt::Display| tracing::debug!(share = %key, %reason, "failed to persist a change of acquisition locks");
     match coordinator(coordinators, key) {

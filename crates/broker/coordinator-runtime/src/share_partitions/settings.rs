@@ -1,5 +1,5 @@
-//! The share group settings that a partition leader applies: the group's own, clamped to the broker's bounds, or else
-//! the broker's defaults.
+//! The share group settings that a partition leader applies. A value set on the group is clamped to the broker's
+//! minimum and maximum. If the group sets no value, the broker's default applies.
 
 use super::dead_letters::Target;
 use config::NodeConfig;
@@ -10,7 +10,8 @@ use share_coordinator::Limits;
 /// The config resource type for groups.
 pub(super) const GROUP_CONFIGS: i8 = 32;
 
-/// A default, and the bounds to which a group's own value is clamped.
+/// The broker's default for a share group config, and the minimum and maximum to which a value set on the group is
+/// clamped.
 #[derive(Clone, Copy, Debug)]
 struct BoundedConfig {
     default: i32,

@@ -1,10 +1,9 @@
-//! Log cleaner throttling. The cleaner sleeps as long as it has worked, so it uses at most half a core. Its I/O never
-//! exceeds `log.cleaner.io.max.bytes.per.second`.
-//!
-//! It computes at idle priority. Otherwise a produce response would wait for one of the cleaner's time slices on each
-//! thread that it passes through, which nearly triples its p99 latency. For disk I/O the cleaner runs at normal
-//! priority, because other threads may be waiting for file system locks that it holds. It also runs at normal priority
-//! for a while after it has been starved of CPU.
+//! Throttles the log cleaner. The cleaner sleeps for as long as it has worked, so it uses at most half a core. Its I/O
+//! never exceeds `log.cleaner.io.max.bytes.per.second`.
+//! CPU-bound work runs at idle priority. At normal priority, each thread that handles a produce request could have to
+//! wait for one of the cleaner's time slices, which nearly triples the p99 produce latency.
+//! Disk I/O runs at normal priority, because other threads may be waiting for file system locks that the cleaner holds.
+//! The cleaner also runs at normal priority for a while after it has been starved of CPU.
 
 use super::Thread;
 use crate::ReplicaManager;
@@ -13,13 +12,15 @@ use std::cell::Cell;
 use std::time::Duration;
 use types::{Clock, Monotonic};
 
-/// The maximum sleep. Work that took longer was mostly waiting for the disk, which leaves the cores free anyway.
+/// The maximum time that the cleaner sleeps to limit its CPU usage. A work phase that took longer than this was mostly
+/// waiting for the disk and so used little CPU.
 const MAX_CPU_SLEEP: Duration = Duration::from_millis(20);
 /// The maximum single sleep of a rate-limited cleaner.
 const MAX_THROTTLE_SLEEP: Duration = Duration::from_secs(1);
 /// A compute phase that takes longer than this is assumed to have been starved of CPU.
 const STARVATION_THRESHOLD: Duration = Duration::from_millis(50);
-/// The number of compute phases run at normal priority after starvation.
+/// How many CPU-bound phases the cleaner runs at normal priority after it has been starved of CPU, before it returns to
+/// idle priority.
 const NORMAL_PRIORITY_PHASES: u32 = 16;
 
 /// The throttle for one compaction run.

@@ -12,11 +12,11 @@ use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp};
 /// Specifies who requests the commit of records appended with acks=all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitRequester {
-    /// The append itself.
+    /// The append requests the commit itself.
     Append,
-    /// The caller, once it has appended all its batches: see [`super::CommitGroup`].
+    /// The caller requests the commit after it has appended all of its batches. See [`super::CommitGroup`].
     Caller,
-    /// Like [`CommitRequester::Caller`], but the caller also requests the write of records with acks=1: see
+    /// Like [`CommitRequester::Caller`], but records with acks=1 may also stay buffered until the caller calls
     /// [`Partition::write_buffered`].
     CallerWithWrite,
 }
@@ -74,17 +74,19 @@ impl Partition {
         self.config.load().max_decompressed_bytes
     }
 
-    /// Returns whether keys and values, respectively, must reference a schema.
+    /// Returns whether record keys must reference a schema, and whether record values must.
     pub fn requires_schemas(&self) -> (bool, bool) {
         let config = self.config.load();
         (config.key_schema_validation, config.value_schema_validation)
     }
 
-    /// Returns `Some` if the transaction must be verified with its coordinator before it may write here, or `None` if
-    /// it has written before. `own_epoch` is true for KIP-890 clients, which use a new epoch for each transaction.
+    /// Checks whether a transaction is about to write to this partition for the first time. If so, returns a guard, and
+    /// the caller must verify the transaction with its coordinator before appending. Returns `None` if the transaction
+    /// has already written here.
+    /// `own_epoch` is true for KIP-890 clients, which use a new producer epoch for each transaction.
     ///
     /// # Errors
-    /// Fails if another node is the leader, and with INVALID_PRODUCER_EPOCH if the producer was fenced.
+    /// Fails if another node is the leader. Returns INVALID_PRODUCER_EPOCH if the producer was fenced.
     pub fn new_transaction(
         &self,
         (id, epoch): Transaction,
@@ -95,10 +97,11 @@ impl Partition {
         Ok(state.log.producers().new_transaction(id, epoch, own_epoch)?)
     }
 
-    /// Checks a transaction like [`Partition::new_transaction`], after the coordinator has verified `new`.
+    /// Repeats the check of [`Partition::new_transaction`] after the coordinator has verified the transaction. `new` is
+    /// the guard that the first check returned.
     ///
     /// # Errors
-    /// Returns INVALID_TXN_STATE if the transaction has ended since.
+    /// Returns INVALID_TXN_STATE if the transaction has ended since the first check.
     pub fn accept_verified_txn(
         &self,
         (id, epoch): Transaction,
@@ -119,9 +122,9 @@ impl Partition {
         Ok(state.log.producers().check_marker(id, epoch, end.coordinator_epoch, raised)?)
     }
 
-    /// Appends a producer's validated batch, unless the disk is nearly full. With acks=all, nothing is committed until
-    /// the caller calls [`Partition::wait_committed`]. The first batch of a transaction requires a `new` that its
-    /// coordinator has verified.
+    /// Appends a producer's validated batch, unless the disk is nearly full.
+    /// With acks=all, the commit is not requested until the caller calls [`Partition::wait_committed`]. For the first
+    /// batch of a transaction, `new` must be a guard that the transaction coordinator has verified.
     pub fn append_produced(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
@@ -141,8 +144,9 @@ impl Partition {
         self.append_for_producer(batch, -1, CommitRequester::Append, None, now)
     }
 
-    /// Appends like [`Partition::append_produced`] with acks=1, when more batches are about to follow. If
-    /// [`AppendOutcome::is_buffered`] is set, the batch must not be acknowledged before [`Partition::write_buffered`].
+    /// Like [`Partition::append_produced`] with acks=1, but may buffer the batch because more batches are about to
+    /// follow. If [`AppendOutcome::is_buffered`] is set, call [`Partition::write_buffered`] before acknowledging the
+    /// batch.
     pub fn append_buffered(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
@@ -212,7 +216,8 @@ impl Partition {
         }
     }
 
-    /// Returns the log end, if part of the log is uncommitted.
+    /// Returns the log end offset and current leader epoch if the log has uncommitted records, or `None` if all records
+    /// are committed.
     fn uncommitted_end(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
         let awaited = AwaitedOffset { end: state.log.log_end(), epoch: state.replica.leader().1 };
@@ -241,7 +246,8 @@ impl Partition {
             return Err(ApiError::new(ErrorCode::RecordListTooLarge, reason));
         }
         let (_, epoch) = state.replica.leader();
-        // With `pagecache` durability a record counts as soon as it is appended, so it must be in the file by then.
+        // Buffer the batch only with `fsync` durability. With `pagecache` durability, a record counts toward the high
+        // watermark as soon as it is appended, so it must be written to the file immediately.
         let appended = match (acks == -1 || requester == CommitRequester::CallerWithWrite) && state.replica.is_fsync() {
             true => state.log.append_buffered(now, batch, epoch),
             false => state.log.append(now, batch, epoch),
@@ -308,7 +314,8 @@ pub(super) fn map_append_error(error: AppendError) -> ApiError {
     match error {
         AppendError::Offline(error) => offline(&error),
         AppendError::Producer(api_error) => api_error.into(),
-        // A retry must not get UNKNOWN_SERVER_ERROR, which makes clients reset their sequence numbers.
+        // Report corruption as KAFKA_STORAGE_ERROR. UNKNOWN_SERVER_ERROR would make a retrying producer reset its
+        // sequence numbers.
         damaged @ AppendError::CorruptLog(_) => ApiError::new(ErrorCode::KafkaStorageError, damaged.to_string()),
         other => ApiError::new(ErrorCode::UnknownServerError, other.to_string()),
     }

@@ -1,6 +1,7 @@
-//! Commit batching delays on the leader: see [`CommitBatchingPolicy`]. During a delay the partition is not queued with
-//! the committer, and followers receive nothing above the high watermark. The committer's timer ends the delay. If the
-//! committer is busy with a slow sync, a follower's next fetch ends it instead.
+//! Lets a leader delay a commit briefly so that it covers more requests. See [`CommitBatchingPolicy`].
+//! During the delay, the partition is not queued with the committer, and followers receive no records above the high
+//! watermark. The committer's timer normally ends the delay. If the committer is busy with a slow sync, the next
+//! follower fetch ends it instead.
 
 use super::{CommitQueueStatus, Partition, Signal, State, wake_all};
 use log_dirs::Commit;
@@ -30,7 +31,8 @@ impl Partition {
         Vec::new()
     }
 
-    /// Starts batching the next commit, if some of the `waited` requests were just completed.
+    /// May start a delay before the next commit, so that more requests can join it. `waited` is the number of requests
+    /// that were waiting before the commit that just finished. Does nothing if that commit completed none of them.
     pub(super) fn start_commit_delay(self: &Arc<Self>, state: &mut State, waited: usize) {
         let any_completed = state.commit_waiters.len() < waited;
         if !any_completed || (state.commit_batching.is_none() && waited < 2) {

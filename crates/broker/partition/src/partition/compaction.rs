@@ -32,7 +32,7 @@ impl Partition {
         (self.config.load().compact || self.is_tiered()) && self.lock().has_unsynced_closed_segment()
     }
 
-    /// Returns how much of the log is dirty, if compaction is worthwhile.
+    /// Returns statistics on the uncompacted part of the log, or `None` if the log is not worth compacting yet.
     pub(crate) fn dirty_stats(&self, now: Timestamp) -> Option<CleanableStats> {
         if !self.config.load().compact || self.is_uncleanable() {
             return None;

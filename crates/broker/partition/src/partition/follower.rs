@@ -79,8 +79,8 @@ impl Partition {
         // Delete the records that the leader has deleted.
         let start = log_start.min(state.replica.high_watermark());
         state.requested_log_start = state.requested_log_start.max(start);
-        // The replica fetcher requests the commit itself, unless it is catching up. In that case the commit starts
-        // here, immediately: small commits keep the disk available for others.
+        // Normally the replica fetcher requests the commit. While the follower is catching up, request it here after
+        // every append instead, because small, frequent commits keep the disk available to other partitions.
         let enqueues = state.replica.fetch_offset() == end
             && state.queue(CommitQueueStatus::Immediate) == CommitQueueStatus::Immediate;
         drop(state);
@@ -91,10 +91,10 @@ impl Partition {
         Ok(end > before)
     }
 
-    /// Prepares to truncate the log at the point where it diverges from the leader's. `shared` is the latest epoch that
-    /// both may have, with its end offset in the leader's log. Returns the truncation offset, which after an unclean
-    /// election may be below the log start offset. The recovery point checkpoint must be written before calling
-    /// [`Partition::truncate_to`].
+    /// Prepares to truncate the log at the point where it diverges from the leader's log, and returns the truncation
+    /// offset. After an unclean election, that offset may be below the log start offset.
+    /// `shared` is the latest leader epoch that both logs may contain, and that epoch's end offset in the leader's log.
+    /// The caller must write the recovery point checkpoint before it calls [`Partition::truncate_to`].
     ///
     /// # Errors
     /// Returns NOT_LEADER_OR_FOLLOWER if `epoch` is stale.
@@ -130,8 +130,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Truncates the log fully and restarts it at `start`, the leader's current log start offset. The recovery point
-    /// checkpoint must not cover any of this log.
+    /// Deletes all records and restarts the log at `start`, which is the leader's log start offset. Before this call,
+    /// the recovery point checkpoint must be lowered so that it covers none of this log's records.
     ///
     /// # Errors
     /// Same as [`Partition::truncate_to`].
@@ -169,11 +169,10 @@ impl Partition {
     }
 }
 
-/// Appends batches from another log, preserving their offsets. The source is the leader's log, or a log that is moving
-/// to another log directory. A trailing partial batch is ignored.
-///
-/// DeleteRecords may have put the source's log start offset inside a batch. An empty log then begins before its start
-/// offset.
+/// Appends batches copied from another log, preserving their offsets. The source is either the leader's log or a log
+/// that is moving to another log directory. A trailing partial batch is ignored.
+/// DeleteRecords may have put the source's log start offset in the middle of a batch. If `log` is empty, its first
+/// batch then begins before its log start offset.
 pub(super) fn append_batches(log: &mut Log, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
     let is_empty = log.log_start() >= log.log_end();
     let first = Batches::new(bytes).next().and_then(Result::ok).map(|batch| batch.header);

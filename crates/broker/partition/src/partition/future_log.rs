@@ -10,17 +10,18 @@ use record::Batches;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, Offset, Timestamp, Uuid};
 
-/// The maximum number of bytes copied while the partition is locked. Anything more is copied beforehand.
+/// The maximum number of bytes copied to a future log while the partition is locked. The move copies without the lock
+/// until less than this remains.
 pub const MAX_LOCKED_COPY_BYTES: usize = 256 << 10;
 
 /// Zero or more complete batches for a future log.
 pub struct BatchChunk {
     pub bytes: Vec<u8>,
-    /// The base offset of the first batch. The next field is the end offset of the last.
+    /// The base offset of the first batch.
     pub base_offset: Offset,
     pub end_offset: Offset,
-    /// Whether no committed record follows. A chunk can be small without being the last, because it ends at a segment
-    /// boundary.
+    /// Whether this chunk reaches the end of the committed records. The chunk's size does not show this, because a
+    /// chunk also ends at a segment boundary.
     pub is_last: bool,
 }
 
@@ -29,7 +30,8 @@ pub struct BatchChunk {
 pub enum LogDirMoveError {
     /// The future log is too far behind, or the log start offset has changed. Retry later.
     NotCaughtUp,
-    /// The future log contains records that the log has lost, or the partition is gone.
+    /// The future log contains records that are no longer in the partition's current log, or the partition no longer
+    /// exists.
     Obsolete,
     /// The destination log directory failed.
     Failed(DiskError),
@@ -51,11 +53,14 @@ impl Partition {
         self.lock().log.producers().producers_before(from)
     }
 
-    /// Reads the next batches for a future log that ends at `from` (`None` for a new one). Only committed batches are
-    /// returned, because the rest may still be truncated. The result is empty if the future log has them all.
+    /// Reads the next batches to copy to a future log. `from` is the future log's end offset, or `None` for a new
+    /// future log.
+    /// Only committed batches are returned, because uncommitted ones may still be truncated. The result is empty if the
+    /// future log already has all committed batches.
     ///
     /// # Errors
-    /// Fails if the future log is unusable: the log was truncated, or has lost records that the future log lacks.
+    /// Fails if the future log is unusable, because this log was truncated or no longer has records that the future log
+    /// still needs.
     pub(crate) fn read_for_future_log(&self, from: Option<Offset>, bytes_max: usize) -> Result<BatchChunk, ApiError> {
         let mut state = self.lock();
         state.check_exists()?;
@@ -77,11 +82,11 @@ impl Partition {
         Ok(chunk)
     }
 
-    /// Replaces the log with `copy`, the future log in log directory `to`. The remaining records are copied while the
-    /// partition is locked. `exchange` durably gives the partition's name to the future log's directory and takes it
-    /// from the old one. `log_start` is the log start offset in the checkpoint of `to`.
-    ///
-    /// Returns the old log's open files and how long to retain them, in milliseconds.
+    /// Replaces the partition's log with `copy`, the future log in log directory `to`. The remaining records are copied
+    /// while the partition is locked.
+    /// `exchange` must durably rename the future log's directory to the partition's name, and move the old directory
+    /// away from that name. `log_start` is the log start offset stored in the checkpoint of `to`.
+    /// Returns the old log's open files, and the number of milliseconds to keep those files before releasing them.
     pub(crate) fn swap_in_future_log(
         self: &Arc<Self>,
         (dir_context, to): (Arc<LogDirContext>, &LogDirHandle),
@@ -140,7 +145,8 @@ pub fn append_chunk(copy: &mut Log, now: Timestamp, chunk: &BatchChunk) -> Resul
     append_batches(copy, now, &chunk.bytes).map_err(map_append_error)
 }
 
-/// Returns the complete batches in `bytes`, which were read at offset `at` from a log committed up to `upper`.
+/// Returns the complete batches in `bytes`. `at` is the offset from which the bytes were read, and `upper` is the
+/// offset up to which the log is committed.
 fn complete_batches(mut bytes: Vec<u8>, at: Offset, upper: Offset) -> BatchChunk {
     bytes.truncate(complete_batches_len(&bytes));
     let mut batches = Batches::new(&bytes).map_while(Result::ok);

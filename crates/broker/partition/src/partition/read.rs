@@ -47,7 +47,7 @@ pub struct ReadOutcome {
     pub fetched: Option<Records>,
     /// Whether the record at the fetch offset is written but not yet on disk, and so not yet visible.
     pub has_unsynced_records: bool,
-    /// The aborted transactions in that range, for `read_committed` readers.
+    /// The aborted transactions that overlap the returned batches. Set only for `read_committed` readers.
     pub aborted: Option<Vec<TxnEntry>>,
     /// The epoch and end offset at which the reader's log diverges from this one.
     pub diverging: Option<(LeaderEpoch, Offset)>,
@@ -86,8 +86,9 @@ impl State {
         }
     }
 
-    /// Checks that the partition can serve a client with this leader epoch. An offline log directory is reported first,
-    /// as in Kafka, because it is the reason the partition lost its leader.
+    /// Checks that the partition can serve a client whose leader epoch is `epoch`. As in Kafka, an offline log
+    /// directory is reported before any leadership error, because the directory failure is what cost the partition its
+    /// leader.
     pub(super) fn check(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
         self.check_exists()?;
         match self.log.offline() {
@@ -96,14 +97,14 @@ impl State {
         }?;
         if self.is_awaiting_remote_state() {
             let reason = "the partition's local log is empty, and its remote log metadata has not been loaded yet";
-            // Java consumers fail on LEADER_NOT_AVAILABLE, but retry on this error.
+            // Use KAFKA_STORAGE_ERROR, which Java consumers retry. They treat LEADER_NOT_AVAILABLE as fatal.
             return Err(ApiError::new(ErrorCode::KafkaStorageError, reason));
         }
         Ok(())
     }
 
-    /// Checks like [`State::check`], but also accepts a follower. A leaderless replica serves nothing, because its
-    /// records may no longer be part of the log.
+    /// Like [`State::check`], but also succeeds on a follower. Fails if the partition has no leader, because this
+    /// replica's records may not be in the next leader's log.
     fn check_replica(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
         if self.replica.leader().0 == NodeId::NONE {
             return self.check(epoch);
@@ -196,7 +197,7 @@ pub struct PartitionView {
     pub last_stable_offset: Offset,
     /// The high watermark, which bounds all consumers.
     pub high_watermark: Offset,
-    /// The leader epoch of the record before the high watermark; `None` if that record is deleted.
+    /// The leader epoch of the last committed record, or `None` if that record has been deleted.
     pub committed_epoch: Option<LeaderEpoch>,
     /// The offset that the next record gets.
     pub log_end: Offset,
@@ -240,8 +241,8 @@ impl Partition {
         }
     }
 
-    /// Returns the high watermark if `epoch` is still the leader epoch. In a later epoch, other records may have the
-    /// same offsets.
+    /// Returns the high watermark, or `None` if `epoch` is no longer the current leader epoch. After a leader change,
+    /// the offsets that the caller wrote to may hold different records.
     pub fn high_watermark_in_epoch(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let state = self.lock();
         (state.replica.leader().1 == epoch).then(|| state.replica.high_watermark())
@@ -315,8 +316,8 @@ impl Partition {
         read.map(|()| outcome)
     }
 
-    /// Returns the log end if records before it still have to be synced, or `None` if everything that the topic's
-    /// durability requires is on disk.
+    /// Returns the log end offset if some records still have to be synced. Returns `None` if the log is already as
+    /// durable as the topic's durability setting requires.
     pub fn unsynced_end(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
         let (_, epoch) = state.replica.leader();

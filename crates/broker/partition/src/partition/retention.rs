@@ -6,8 +6,8 @@ use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Monotonic, Offset, Timestamp};
 
 impl Partition {
-    /// Requests that the log start offset advance to `before`, or to the high watermark if `None`, and returns the
-    /// target. The offset advances once its checkpoint is written.
+    /// Requests that the log start offset advance to `before`, or to the high watermark if `before` is `None`. Returns
+    /// the requested offset, which takes effect once the log start offset checkpoint has been written.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, ApiError> {
         let mut state = self.lock();
         state.check(LeaderEpoch::NONE)?;
@@ -25,8 +25,8 @@ impl Partition {
         Ok(target)
     }
 
-    /// Returns the low watermark if all in-sync replicas have deleted the records before `start`. Otherwise `signal` is
-    /// notified when one of them has.
+    /// Returns the low watermark if all in-sync replicas have deleted the records before `start`. Otherwise returns
+    /// `None`, and `signal` is notified when a replica's log start offset next advances.
     ///
     /// # Errors
     /// Fails if this node is no longer the leader or the topic is deleted.

@@ -49,8 +49,8 @@ pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replic
     partition.apply_leader_and_isr(Monotonic(0), &decision, &ReplicaMetrics::default());
 }
 
-/// Makes node 2 the leader without any of this log's records. It commits one record of its own, which this replica
-/// replicates.
+/// Simulates a leader change that replaces this log's records. Node 2 becomes leader with none of the records and
+/// commits one record of its own. This replica then truncates its log and replicates that record.
 pub fn replace_log(partition: &Arc<Partition>) {
     let epoch = LeaderEpoch(1);
     elect(partition, 2, epoch.0, (2, 2));
@@ -58,15 +58,16 @@ pub fn replace_log(partition: &Arc<Partition>) {
         partition.prepare_truncation(epoch, (LeaderEpoch(0), Offset::ZERO)).expect("the test fixture should be valid");
     partition.truncate_to(epoch, to).expect("the test fixture should be valid");
     let mut copied = batch();
-    // The leader epoch follows the base offset and the length, outside of the checksum.
+    // Overwrite the batch's leader epoch, which follows the base offset and the length. The checksum does not cover
+    // this field.
     copied[12..16].copy_from_slice(&epoch.0.to_be_bytes());
     partition
         .append_as_follower(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0))
         .expect("the test fixture should be valid");
 }
 
-/// Runs the committer until its queue is empty. A commit failure fails all partitions, as a log directory's handle
-/// does.
+/// Runs the committer until its queue is empty. If a commit fails, marks all partitions as failed, as a real log
+/// directory would.
 pub fn drain_commits(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
     committer.close();
     committer.run(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop), &|error| {

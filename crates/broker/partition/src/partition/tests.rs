@@ -38,7 +38,7 @@ fn append_errors_never_reset_idempotent_producer_sequences() {
     assert_eq!(map_append_error(damaged()).code, ErrorCode::KafkaStorageError);
 }
 
-/// Returns the records below offset `end`, as written by the first leader.
+/// Returns a wait target for the records below offset `end` that were written in leader epoch 0.
 fn awaited_offset(end: i64) -> AwaitedOffset {
     AwaitedOffset { end: Offset(end), epoch: LeaderEpoch(0) }
 }
@@ -65,7 +65,7 @@ fn batch_is_acknowledged_only_if_it_survives_leader_change() {
 }
 
 #[test]
-fn delete_records_before_truncation_spares_replacement_records() {
+fn pending_delete_records_does_not_delete_records_written_after_truncation() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -86,7 +86,7 @@ fn failed_append_takes_all_partitions_in_log_dir_offline() {
     disk.fail_after(Some(0));
     let error = all[0].append_internal(&batch(), Timestamp(0)).unwrap_err();
     assert_eq!(error.code, ErrorCode::KafkaStorageError);
-    // The disk works again, but it is unknown what it lost in the meantime.
+    // The disk works again, but the partitions must stay offline, because it is unknown which writes the disk lost.
     disk.fail_after(None);
     drain_commits(&disk, &committer, &all);
     for partition in &all {
@@ -132,8 +132,8 @@ fn deleted_records_remain_until_log_start_is_checkpointed() {
     assert_eq!(all[0].log_start_offset(), Offset(1));
 }
 
-/// Old records are copied into a topic that retains them. If rolling went by the wall clock, every maintenance pass
-/// would roll a segment.
+/// Records with old timestamps can be copied into a topic that still retains them. If segments were rolled by comparing
+/// those timestamps with the wall clock, every maintenance pass would roll a segment.
 #[test]
 fn maintenance_does_not_roll_segment_for_old_timestamps() {
     let disk = FaultyMemDisk::new(1);
@@ -158,7 +158,7 @@ fn batch_larger_than_segment_is_rejected() {
     let small = BTreeMap::from([("segment.bytes".to_owned(), (1 << 20).to_string())]);
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &small).unwrap());
     partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
-    // In addition to its value, a record of this size takes 11 bytes, and its batch 61.
+    // A record of this size has 11 bytes of overhead in addition to its value, and the batch header adds 61 bytes.
     for (size, outcome) in [((1 << 20) - 71, Err(ErrorCode::RecordListTooLarge)), ((1 << 20) - 72, Ok(Offset(1)))] {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { value: Some(&vec![0; size]), ..NewRecord::default() });
@@ -176,7 +176,7 @@ fn run_group_commit(disk: &FaultyMemDisk, committer: &Committer) -> bool {
 }
 
 #[test]
-fn acks_1_records_commit_when_awaited_or_at_lag_bound() {
+fn acks_1_records_are_committed_once_a_request_waits_or_the_sync_delay_expires() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let clock = Arc::new(ManualClock::default());
@@ -193,7 +193,8 @@ fn acks_1_records_commit_when_awaited_or_at_lag_bound() {
     clock.advance(LAG_MS_MAX.unsigned_abs());
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(1));
-    // Cover a consumer that waits before or after the append, and a producer with acks=all.
+    // Each of these triggers an immediate commit: a consumer that starts waiting after the append, a consumer that was
+    // already waiting, and a producer with acks=all.
     append(0);
     partition.watch(&Arc::default(), Event::RecordsVisible);
     assert!(run_group_commit(&disk, &committer));
@@ -207,7 +208,8 @@ fn acks_1_records_commit_when_awaited_or_at_lag_bound() {
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(5));
     clock.advance(LAG_MS_MAX.unsigned_abs());
-    // The partition's entry in the deferred queue is stale and costs no sync.
+    // The partition is still in the committer's deferred queue, but its records are already committed, so this commit
+    // must not touch the disk.
     let before = disk.operations();
     run_group_commit(&disk, &committer);
     assert_eq!(disk.operations(), before);
@@ -297,7 +299,7 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
 }
 
 #[test]
-fn signal_is_fulfilled_only_if_no_notification_needs_recheck() {
+fn signal_is_not_fulfilled_while_marked_for_recheck() {
     let signal = Signal::default();
     signal.wake_after(2);
     signal.notify_one();
@@ -324,14 +326,14 @@ fn signal_wakes_on_last_expected_notification() {
     assert!(woken(), "any later notification should wake the signal again");
 }
 
-/// Returns a partition with one committed record whose topic is deleted and whose directory is renamed, as a handler
-/// might still hold it.
+/// Returns a partition that had one committed record when its topic was deleted and its directory was renamed. This
+/// simulates a request handler that still holds the partition after the deletion.
 fn deleted(disk: &FaultyMemDisk, committer: &Arc<Committer>) -> Arc<Partition> {
     disk.create_dir(Path::new("/d")).unwrap();
     let old = partition(disk, committer, 0);
     old.append_internal(&batch(), Timestamp(0)).unwrap();
     assert!(run_group_commit(disk, committer));
-    // The log is idle, or its files were closed in favor of other segments.
+    // Close the log's files, as happens when a log is idle or when other segments need the file descriptors.
     old.release_files();
     let _files = old.delete();
     disk.rename(Path::new("/d/t-0"), Path::new("/d/t-0.x-delete")).unwrap();
@@ -403,10 +405,10 @@ fn offline_log_dir_is_reported_before_missing_leader() {
     assert_eq!(rejected.code, ErrorCode::KafkaStorageError);
 }
 
-/// DeleteRecords may move the leader's log start offset into a batch, which a new replica then receives in full. So
-/// does a future log in another log directory.
+/// DeleteRecords can move the leader's log start offset into the middle of a batch. A new replica still receives that
+/// whole batch, and so does a future log in another log directory.
 #[test]
-fn replica_can_start_inside_a_batch() {
+fn replica_accepts_first_batch_that_begins_before_its_log_start_offset() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -427,8 +429,8 @@ fn replica_can_start_inside_a_batch() {
     drop(group);
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(9));
-    // A move to another log directory started while there was nothing to copy. This batch used to take that directory
-    // offline.
+    // Regression check: a move to another log directory started while there was nothing to copy. Appending this batch
+    // to the future log used to take the destination directory offline.
     let other = self::partition(&disk, &committer, 1);
     let copy = &mut other.lock().log;
     copy.truncate_fully(nothing.base_offset).unwrap();
@@ -437,7 +439,8 @@ fn replica_can_start_inside_a_batch() {
     assert_eq!((copy.log_start(), copy.log_end()), (start, Offset(9)));
 }
 
-/// A replica fetcher requests the commit of its appends only while it still replicates the partition.
+/// A replica fetcher requests commits only while it replicates the partition. A follower that becomes leader must
+/// therefore commit its last replicated records itself.
 #[test]
 fn elected_follower_commits_just_replicated_records() {
     let disk = FaultyMemDisk::new(1);
@@ -457,9 +460,10 @@ fn elected_follower_commits_just_replicated_records() {
     assert_eq!(partition.high_watermark(), Offset(1));
 }
 
-/// In this case the append itself advances the high watermark. Every transaction used to be retained until a restart.
+/// With a single replica and `pagecache` durability, the append itself advances the high watermark. This path used to
+/// keep the state of every completed transaction until a restart.
 #[test]
-fn single_pagecache_replica_forgets_completed_transactions() {
+fn single_replica_with_pagecache_durability_drops_state_of_completed_transactions() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let partition = partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);

@@ -8,8 +8,8 @@ use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringP
 use types::{ApiError, LeaderEpoch, Offset, Timestamp};
 
 impl State {
-    /// Returns whether writes are blocked until the contents of tiered storage are known. The first record from another
-    /// leader ends the wait.
+    /// Returns whether writes are blocked because it is not yet known which records are in tiered storage. The block
+    /// also ends as soon as the log receives a record from another leader.
     pub(super) fn is_awaiting_remote_state(&self) -> bool {
         self.awaits_remote_state && self.log.log_end() == Offset::ZERO
     }
@@ -30,13 +30,14 @@ impl Partition {
         self.config.load().remote_log.is_some()
     }
 
-    /// Returns the deleted topic that this one restores. The published metadata cannot be used for this, because a
-    /// partition is served before the metadata lists its topic.
+    /// Returns the deleted topic that this partition's topic restores, if any. The value comes from the partition's own
+    /// config, because a partition is already served before its topic appears in the published metadata.
     pub fn restore_source(&self) -> Option<RestoreSource> {
         self.config.load().remote_log?.restore_source
     }
 
-    /// Returns whether tiering was disabled for the topic with deletion of its remote segments requested.
+    /// Returns whether the topic's remote segments should be deleted, because tiering was disabled with deletion
+    /// requested.
     pub fn should_delete_remote(&self) -> bool {
         self.config.load().remote_delete_on_disable
     }
@@ -52,8 +53,8 @@ impl Partition {
         if !state.replica.is_leader() || state.deleted || state.log.offline().is_some() {
             return Ok(None);
         }
-        // An uploaded segment is permanent, so its contents must be too: no open transaction, and nothing that a crash
-        // could lose.
+        // An upload cannot be undone, so upload only records that can no longer change: they must not be part of an
+        // open transaction, and they must be on disk.
         let bound = self.cleanable_end_offset(&state);
         let segments = state.log.closed_segments(bound)?.into_iter().map(|one| LocalSegment {
             first_offset: one.base_offset,
@@ -85,16 +86,18 @@ impl Partition {
         if state.deleted { Ok(None) } else { state.log.segment_files(first) }
     }
 
-    /// Updates the log with the remote segments that exist. Local retention deletes only what they cover.
-    ///
-    /// The log start offset follows recorded deletions, which a former leader may have made. It never skips records
-    /// whose metadata is only missing: reads of those fail until the metadata is restored or the records are deleted.
+    /// Tells the log which offsets are covered by remote segments. Local retention deletes only records that are
+    /// covered.
+    /// The log start offset advances past remote segments whose deletion is recorded, even if a former leader deleted
+    /// them. It does not advance past records whose remote metadata is merely missing. Reading those records fails
+    /// until the metadata is restored or the records are deleted.
     pub fn on_remote_log_update(&self, remote: &RemoteLog, deleted_end: Offset) {
         let mut state = self.lock();
         let (start, local, epochs) = (state.log.log_start(), state.log.local_start(), state.epoch_history());
         let readable = remote.contiguous_start(start, local, &epochs);
         let from = readable.min(deleted_end).max(start);
-        // A follower may not have learned the leader's log start offset yet.
+        // Report missing remote metadata only on the leader. On a follower, the apparent gap may just mean that it has
+        // not learned the leader's log start offset yet.
         let has_gap = from < readable && state.replica.is_leader();
         if !std::mem::replace(&mut state.has_remote_gap, has_gap) && has_gap {
             tracing::error!(
@@ -109,8 +112,8 @@ impl Partition {
         state.is_remote_state_known = true;
     }
 
-    /// Requests that the log start offset advance as required by total (local and remote) retention. It advances once
-    /// its checkpoint is written.
+    /// Requests that the log start offset advance to `start`, because retention of the combined local and remote log
+    /// requires it. The new offset takes effect once its checkpoint is written.
     pub fn request_log_start(&self, start: Offset) {
         let mut state = self.lock();
         let high_watermark = state.replica.high_watermark();
@@ -164,7 +167,8 @@ impl Partition {
         state.log.log_start() < state.log.local_start()
     }
 
-    /// Truncates the log fully and restarts it at `offset`, after the records in tiered storage.
+    /// Deletes all local records and restarts the log at `offset`, which follows the records that are in tiered
+    /// storage.
     pub fn restart_after_remote(
         &self,
         epoch: LeaderEpoch,
@@ -180,9 +184,10 @@ impl Partition {
 }
 
 impl Partition {
-    /// Blocks writes until it is known whether tiered storage has records; otherwise new records could reuse their
-    /// offsets. This applies to an empty log of a partition that has had a leader before: either its disk was replaced
-    /// or nothing was ever written.
+    /// Blocks writes until it is known whether tiered storage has records for this partition. Otherwise new records
+    /// could reuse the offsets of remote records.
+    /// This is needed when the log is empty although the partition has had a leader before. Either the disk was
+    /// replaced or nothing was ever written, and only the remote metadata can tell which.
     pub(crate) fn block_until_remote_known(&self) {
         self.lock().awaits_remote_state = true;
     }

@@ -13,7 +13,8 @@ use types::{ApiError, AwaitedOffset, LeaderEpoch, NodeId, Offset};
 pub struct Signal {
     /// The number of notifications still required to wake the request. At 0 or 1, the next one wakes it.
     remaining: AtomicUsize,
-    /// Whether a partition notified without satisfying the request's condition.
+    /// Whether a partition has sent a notification although the request's condition may not be satisfied. The request
+    /// must then check the condition itself.
     needs_recheck: AtomicBool,
     notify: Notify,
     /// A callback invoked instead of waking a request.
@@ -26,7 +27,7 @@ impl Signal {
         Signal { callback: Some(Box::new(calls)), ..Signal::default() }
     }
 
-    /// Sets the request to wake after `times` more notifications, regardless of earlier ones.
+    /// Makes the signal wake its request only after `times` more notifications. Earlier notifications are not counted.
     pub fn wake_after(&self, times: usize) {
         self.remaining.store(times, Ordering::Release);
     }
@@ -67,8 +68,9 @@ impl Signal {
 }
 
 impl Partition {
-    /// Checks like [`Partition::is_committed`]. If the records are not committed, requests the commit through `group`
-    /// and notifies `signal` once they are committed or may never be.
+    /// Returns whether the records are committed, like [`Partition::is_committed`]. If they are not, requests a commit
+    /// through `group`. `signal` is then notified when the records are committed, or when committing them may have
+    /// become impossible.
     pub fn wait_committed(
         self: &Arc<Self>,
         awaited: AwaitedOffset,
@@ -122,9 +124,10 @@ impl Partition {
         true
     }
 
-    /// Marks the partition idle in a follower's fetch session. `signal` is notified once when there is an update for
-    /// the follower. Returns false if there already is one, given that the follower fetched at `offset` and was sent
-    /// `log_start`.
+    /// Marks the partition as idle in a follower's fetch session. `signal` is notified once, when there is next
+    /// something to send to the follower.
+    /// `offset` is the follower's fetch offset, and `log_start` is the log start offset last sent to it. Returns false,
+    /// without marking the partition, if the follower is not up to date.
     pub fn mark_idle(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
         let mut state = self.lock();
         let is_up_to_date = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
@@ -145,8 +148,8 @@ impl Partition {
     }
 }
 
-/// A set of partitions whose commits are requested together when it is dropped. If they were requested one by one, the
-/// first would start a group commit that all the others would have to wait for.
+/// A set of partitions whose commits are requested together when the set is dropped. If they were requested one by one,
+/// the first partition would start a group commit alone, and the others would have to wait for it to finish.
 #[derive(Default)]
 pub struct CommitGroup {
     committer: Option<Arc<Committer>>,
@@ -164,7 +167,8 @@ impl CommitGroup {
         self.members.push(Arc::clone(partition) as Arc<dyn Commit>);
     }
 
-    /// Takes the partitions of the last log directory, for a caller that requests their commit itself.
+    /// Returns the partitions whose commit has not been requested yet, so that the caller can commit them itself. They
+    /// are all in the log directory of the partition that was added last.
     pub fn into_partitions(mut self) -> Vec<Arc<dyn Commit>> {
         self.committer = None;
         std::mem::take(&mut self.members)

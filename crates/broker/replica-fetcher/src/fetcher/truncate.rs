@@ -1,7 +1,6 @@
-//! Finds the offset at which a follower resumes when the leader cannot serve its log end offset: the logs have
-//! diverged, or the leader has deleted those records or moved them to tiered storage.
-//!
-//! `Err(None)` means that the leader did not respond. The fetcher retries after a backoff.
+//! Finds the offset at which a follower resumes fetching when the leader cannot serve the follower's log end offset.
+//! This happens if the logs have diverged, or if the leader has deleted those records or moved them to tiered storage.
+//! In this module, `Err(None)` means that the leader did not respond. The fetcher then retries after a backoff.
 
 use super::{Fetcher, REQUEST_TIMEOUT};
 use crate::Key;
@@ -39,8 +38,9 @@ impl Fetcher {
         self.checkpoint(partition, RECOVERY_POINT)?;
         let before = partition.checkpoints();
         partition.truncate_to(epoch, to)?;
-        // These offsets may decrease after an unclean election. The old values must not apply to the records appended
-        // next.
+        // After an unclean election, truncation can lower the log start offset, the high watermark and the cleaner
+        // offset. Rewrite the checkpoints of those that fell, so that the old values are not applied to newly appended
+        // records after a restart.
         let now = partition.checkpoints();
         for (name, has_fallen) in [
             (LOG_START, now.log_start < before.log_start),
@@ -72,9 +72,11 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Returns whether this log may have never-committed records before the leader's log `start`. A leader forgets the
-    /// epochs of deleted segments and reports that every older epoch ended at `start`. Such records would be visible
-    /// here until the log start offset catches up, and their producer state and open transactions would be retained.
+    /// Returns whether this log may contain records below the leader's log start offset, `start`, that were never
+    /// committed.
+    /// The usual divergence check cannot detect such records, because a leader forgets the epochs of deleted segments
+    /// and reports that every older epoch ended at `start`. If they were kept, they would be readable on this replica
+    /// until its log start offset catches up, and their producer state and open transactions would remain.
     pub(super) fn has_unverifiable_prefix(
         &self,
         key: Key,
@@ -86,7 +88,8 @@ impl Fetcher {
         if position.last_epoch == position.leader_epoch || position.log_start >= start {
             return false;
         }
-        // An electable replica has every committed record, and only committed records are deleted.
+        // The leader deletes only committed records, and a replica in the ISR or ELR has all committed records. Such a
+        // replica's records below `start` therefore match the leader's.
         let is_electable = {
             let image = self.deps.context.quorum.borrow_image();
             let known = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1));
@@ -107,10 +110,11 @@ impl Fetcher {
         Ok(partition.truncate_fully_and_start_at(epoch, start)?)
     }
 
-    /// Restarts the log after the records in tiered storage: at the leader's local log start offset, or at the end of
-    /// the remote log (`follower.fetch.last.tiered.offset.enable`). The log state at that offset comes from a remote
-    /// segment that matches the leader's log, meaning that the epoch of its last record extends that far on the leader
-    /// too.
+    /// Restarts the local log after the records that are in tiered storage. The new log starts at the leader's local
+    /// log start offset, or at the end of the remote log if `follower.fetch.last.tiered.offset.enable` is set.
+    /// The leader epochs and producer state for that offset are read from a remote segment that matches the leader's
+    /// log. A segment matches if, in the leader's log, the epoch of the segment's last record extends at least to the
+    /// end of the segment.
     pub(super) async fn start_after_remote_log(
         &self,
         key: Key,
@@ -146,8 +150,8 @@ impl Fetcher {
         Err(None)
     }
 
-    /// Writes a checkpoint file of the partition's log directory. The recovery point checkpoint must precede a
-    /// truncation.
+    /// Writes the checkpoint file `name` in the partition's log directory. The recovery point checkpoint must be
+    /// written before the log is truncated.
     fn checkpoint(&self, partition: &Partition, name: &str) -> Result<(), ApiError> {
         checkpoint(&self.deps.manager, partition.dir(), name).map_err(|error| {
             ApiError::new(ErrorCode::KafkaStorageError, format!("failed to write a checkpoint: {error}"))

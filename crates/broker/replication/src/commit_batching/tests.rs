@@ -25,7 +25,7 @@ fn producer_with_one_request_in_flight_is_never_delayed() {
 }
 
 #[test]
-fn delay_is_bounded_and_excludes_idle_time() {
+fn batching_delay_is_capped_and_does_not_grow_with_idle_time() {
     let mut slow = CommitBatchingPolicy::new(at_micros(0));
     assert_eq!(slow.on_commit(at_micros(1_000_000), 2, 0), Some(at_micros(1_000_000).plus(MAX_DELAY)));
     let mut rested = CommitBatchingPolicy::new(at_micros(0));
@@ -33,8 +33,8 @@ fn delay_is_bounded_and_excludes_idle_time() {
     assert_eq!(rested.on_commit(at_micros(1_000_100), 2, 0), Some(at_micros(1_000_300)));
 }
 
-/// With a limit of two rounds for every producer, one with 64 requests in flight was never batched: its first request
-/// had its own sync, and the other 63 shared the next.
+/// Regression test. When the delay was limited to two rounds for every producer, a producer with 64 requests in flight
+/// was never batched. Its first request had a sync of its own, and the other 63 shared the next sync.
 #[test]
 fn deep_pipeline_gets_longer_delay_unless_requests_keep_arriving() {
     let delay = |waited, left| CommitBatchingPolicy::new(at_micros(0)).on_commit(at_micros(100), waited, left);
@@ -43,7 +43,7 @@ fn deep_pipeline_gets_longer_delay_unless_requests_keep_arriving() {
 }
 
 #[test]
-fn only_failed_batching_that_delayed_a_request_increases_backoff() {
+fn expired_delay_increases_backoff_only_if_a_request_was_waiting() {
     let delays_in_twenty_rounds = |waiting| {
         let mut policy = CommitBatchingPolicy::new(at_micros(0));
         let misses = |round: &u64| {
@@ -57,7 +57,7 @@ fn only_failed_batching_that_delayed_a_request_increases_backoff() {
 
 /// Regression test: a producer that was descheduled a few times was not batched for hundreds of rounds.
 #[test]
-fn late_deep_pipeline_is_batched_again_immediately() {
+fn producer_with_many_requests_in_flight_is_still_batched_after_arriving_late() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
     let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a delay should start");
     for _ in 0..5 {
@@ -67,7 +67,7 @@ fn late_deep_pipeline_is_batched_again_immediately() {
 }
 
 #[test]
-fn backoff_ends_when_pipeline_reaches_its_depth_twice() {
+fn batching_resumes_after_producer_reaches_previous_in_flight_count_twice() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
     let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a delay should start");
     for _ in 0..2 {
@@ -93,9 +93,10 @@ fn batching_backs_off_for_bursts_of_varying_size() {
     assert!(misses > 0 && misses < rounds / 200, "{misses} misses");
 }
 
-/// In small groups, a slow producer looks like one that does not wait for responses.
+/// After a failed delay, a slow producer's requests are committed in small groups. It then looks like a producer that
+/// does not wait for responses, so one such failure must not end its longer delay.
 #[test]
-fn deep_pipeline_keeps_long_delay_after_one_miss_but_not_two() {
+fn producer_with_deep_pipeline_loses_longer_delay_after_two_expired_delays() {
     let mut policy = CommitBatchingPolicy::new(at_micros(0));
     let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a delay should start");
     let mut delay_after_miss = || {
@@ -131,7 +132,8 @@ fn open_load(per_round: u64) -> (u64, u64) {
     (rounds, delays)
 }
 
-/// Batching only adds latency for such requests, so it must stay out of their 99th percentile.
+/// For requests that arrive independently of responses, batching only adds latency. Delays must therefore be rare
+/// enough not to affect the 99th percentile.
 #[test]
 fn open_loop_requests_are_rarely_delayed() {
     for per_round in [1, 2, 5, 20, 80] {

@@ -1,9 +1,9 @@
 //! Tracks the active partitions of a follower's fetch session.
-//!
-//! Most partitions in a large cluster receive no records for long periods. Such a partition is *idle*: fetches skip it
-//! until it is woken. The cost of a fetch therefore depends on what has changed, not on how many partitions the
-//! follower replicates. A sweep also wakes each partition in turn, because the leader keeps a follower in the ISR only
-//! while it sees its fetches.
+//! Most partitions in a large cluster receive no records for long periods. Such a partition is *idle*, and fetches skip
+//! it until it is woken. The cost of a fetch therefore depends on what has changed, not on how many partitions the
+//! follower replicates.
+//! A periodic *sweep* also wakes each idle partition in turn. Without it, the leader would see no fetches for the
+//! partition and would remove the follower from its ISR.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use types::Monotonic;
 /// The active partitions, identified by their positions in the session.
 pub(super) struct ActivePartitions {
     positions: BTreeSet<usize>,
-    /// The positions woken since a fetch last took its partitions.
+    /// The positions of the partitions that have been woken since a fetch last collected its partitions.
     woken: Vec<usize>,
     /// The number of partitions in the session.
     len: usize,
-    /// The time in which the sweep visits every partition. It may take up to twice as long.
+    /// The target interval at which each idle partition is woken by the sweep. The actual interval can be up to twice
+    /// as long.
     period: Duration,
     /// The sweep's next position, and when it last advanced.
     sweep_cursor: (usize, Monotonic),

@@ -63,7 +63,7 @@ fn unchanged_partition_is_included_after_leader_epoch_change() {
 }
 
 #[test]
-fn partitions_are_added_changed_and_forgotten() {
+fn incremental_fetch_updates_the_partitions_in_its_session() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0, 1]);
     let mut next = request(id, 1, &[2]);
@@ -77,7 +77,7 @@ fn partitions_are_added_changed_and_forgotten() {
 }
 
 #[test]
-fn session_epoch_id_and_topic_id_usage_are_validated() {
+fn fetch_with_wrong_session_id_epoch_or_topic_id_usage_is_rejected() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = open_session(&mut sessions, &[0]);
     let code = |sessions: &mut FetchSessions, request| sessions.start_fetch(Monotonic(0), request).unwrap_err();
@@ -106,8 +106,9 @@ fn busy_partitions_do_not_starve_the_others() {
     assert_eq!(all.iter().map(|(k, _)| k.1).collect::<Vec<_>>(), [1, 2, 0]);
 }
 
+/// Covers attack S48 of `docs/internals/attacks.md`.
 #[test]
-fn s48_slots_are_bounded_and_only_old_sessions_are_evicted() {
+fn full_session_cache_evicts_only_sessions_unused_for_two_minutes() {
     let mut sessions = FetchSessions::new(2, SeededRng::new(1));
     let first = open_session(&mut sessions, &[0]);
     open_session(&mut sessions, &[0]);
@@ -119,8 +120,9 @@ fn s48_slots_are_bounded_and_only_old_sessions_are_evicted() {
     assert!(sessions.start_fetch(Monotonic(0), request(first, 1, &[])).is_err() || sessions.len() == 2);
 }
 
+/// Covers attack S48 of `docs/internals/attacks.md`.
 #[test]
-fn s48_sessions_are_bounded_in_partitions_too() {
+fn total_partitions_across_fetch_sessions_are_limited() {
     let mut sessions = FetchSessions { max_partitions: 10, ..FetchSessions::new(100, SeededRng::new(1)) };
     let id = open_session(&mut sessions, &[0, 1, 2, 3]);
     open_session(&mut sessions, &[0, 1, 2, 3, 4]);
@@ -177,7 +179,8 @@ fn idle_partition_is_skipped_until_woken_or_requested() {
     assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
 }
 
-/// Otherwise the leader would remove a follower from the ISR just because the partition receives no records.
+/// Idle partitions must still be read periodically. Otherwise the leader would remove a follower from the ISR just
+/// because the partition receives no records.
 #[test]
 fn every_idle_partition_is_swept_within_two_periods() {
     const PERIOD_MS: i64 = 1_000;

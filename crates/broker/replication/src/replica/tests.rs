@@ -75,7 +75,7 @@ fn high_watermark_never_decreases_on_durability_change() {
 }
 
 #[test]
-fn leader_epoch_is_validated() {
+fn request_with_older_or_newer_leader_epoch_is_rejected() {
     let mut replica = leader(&[1, 2, 3]);
     let code = |replica: &Replica, epoch| replica.check(LeaderEpoch(epoch)).map_err(|error| error.code);
     assert_eq!(code(&replica, 3), Err(ErrorCode::FencedLeaderEpoch));
@@ -120,7 +120,7 @@ fn high_watermark_does_not_advance_under_min_isr() {
 }
 
 #[test]
-fn isr_shrinks_and_expands_one_proposal_at_a_time() {
+fn leader_has_at_most_one_isr_proposal_pending() {
     let mut replica = leader(&[1, 2]);
     replica.on_appended(Offset(20));
     replica.on_durable(Offset(20));
@@ -156,7 +156,7 @@ fn isr_shrinks_and_expands_one_proposal_at_a_time() {
 
 /// Records removed by DeleteRecords would reappear if a replica that still has them became the leader.
 #[test]
-fn log_start_offset_gates_low_watermark_and_isr_expansion() {
+fn follower_that_still_has_deleted_records_holds_back_low_watermark_and_cannot_join_isr() {
     let mut replica = leader(&[1, 2]);
     for node in [2, 3] {
         replica.on_follower_fetch(at_ms(1), follower(node), Offset(20));
@@ -248,8 +248,9 @@ fn follower_is_fully_caught_up_only_if_in_sync_and_all_records_committed() {
     assert!(replica.is_fully_caught_up(NodeId(2)));
 }
 
-/// Regression test, found with real processes. Under min ISR nothing more was committed, so the dead follower stayed
-/// caught up forever and the partition stalled until that node came back.
+/// Regression test for a bug found with real processes. While the ISR was below its minimum size, nothing new was
+/// committed, so a dead follower looked caught up forever. Every ISR proposal included it and was rejected, which
+/// stalled the partition until that node came back.
 #[test]
 fn dead_caught_up_follower_does_not_block_isr_expansion() {
     let mut replica = leader(&[1]);

@@ -1,8 +1,7 @@
 //! The node's pending requests to the controller. The heartbeat thread polls them on every tick, so they need no thread
-//! or event loop and also work in a simulated node.
-//!
-//! They hold a reference to the node, so the node must not own them. Otherwise a stopped node would keep its log
-//! directories locked.
+//! or event loop of their own and also work in a simulated node.
+//! The node must not own these requests, because each holds a reference to the node. The resulting reference cycle
+//! would keep a stopped node's log directories locked.
 
 use std::pin::Pin;
 use std::task::{Context, Waker};

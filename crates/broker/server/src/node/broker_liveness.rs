@@ -1,8 +1,8 @@
 //! Fast broker failure detection. The active controller keeps a connection to every unfenced broker. When a broker's
-//! process exits, that connection closes and the next one is refused. The controller then elects new leaders
-//! immediately instead of waiting for the session timeout.
-//!
-//! A false positive costs only a leader change: the broker's next heartbeat unfences it.
+//! process exits, that connection closes and the attempt to reconnect is refused. The controller then elects new
+//! leaders immediately instead of waiting for the session timeout.
+//! If a live broker is mistaken for a dead one, the only cost is a leader change, because the broker's next heartbeat
+//! unfences it.
 
 use apis::Broker;
 use metadata::BrokerRegistration;
@@ -17,8 +17,8 @@ const UUID_VERSION_MASK: u128 = 0xf << 76;
 /// UUID version 8 is for custom use. Apache Kafka's random IDs have version 4.
 const VERSION_8: u128 = 8 << 76;
 
-/// Returns a new incarnation ID, whose UUID version signals that this broker listens before it is unfenced.
-/// A broker of Apache Kafka opens its listener only after the controller has unfenced it.
+/// Returns a new incarnation ID with UUID version 8. That version tells the controller that this broker starts
+/// listening before it is unfenced. An Apache Kafka broker opens its listener only after it has been unfenced.
 pub(super) fn incarnation(rng: &mut SeededRng) -> Uuid {
     Uuid(Uuid::random(rng).0 & !UUID_VERSION_MASK | VERSION_8)
 }
@@ -30,8 +30,10 @@ fn listens_before_unfencing(incarnation: Uuid) -> bool {
 /// Decides whether a refused connection means that a broker's process has ended.
 struct ExitDetector {
     has_listened: AtomicBool,
-    /// Whether the broker is expected to be listening. Cleared by the first refused connection, because a firewall may
-    /// permanently reject the controller while the broker is alive.
+    /// Whether the broker is expected to be listening, so that a refused connection counts as an exit even if no
+    /// connection has ever succeeded.
+    /// The first refused connection clears this flag. Otherwise a live broker would be fenced repeatedly if a firewall
+    /// always rejects the controller's connections.
     should_listen: AtomicBool,
 }
 
@@ -40,18 +42,19 @@ impl ExitDetector {
         Self { has_listened: AtomicBool::new(false), should_listen: AtomicBool::new(should_listen) }
     }
 
-    /// Returns whether a refused connection means that the broker has exited. `has_listened` is whether the current
-    /// watch ever connected.
+    /// Returns whether a refused connection means that the broker's process has exited. `has_listened` is whether the
+    /// current liveness watch has ever connected to the broker.
     fn has_exited(&self, has_listened: bool) -> bool {
         let had_listened = self.has_listened.fetch_or(has_listened, Ordering::Relaxed);
         has_listened || had_listened || self.should_listen.swap(false, Ordering::Relaxed)
     }
 }
 
-/// The controller's watch on a broker, for one broker epoch.
+/// The controller's liveness monitoring state for one broker in one broker epoch.
 struct WatchedBroker {
     epoch: BrokerEpoch,
-    /// Retained while the broker is fenced, because a heartbeat in flight when it died may unfence it once more.
+    /// Decides whether a refused connection means that the broker has exited. It is kept while the broker is fenced,
+    /// because a heartbeat that was in flight when the broker died may unfence the broker again.
     exit_detector: Arc<ExitDetector>,
     /// The liveness connection. Present only while the broker is unfenced.
     watch: Option<WatchGuard>,
@@ -97,10 +100,10 @@ fn inter_broker_endpoint<'r>(broker: &Broker, other: &'r BrokerRegistration) -> 
     other.endpoint(&broker.context.inter_broker_listener).or_else(configured)
 }
 
-/// Starts a watch that fences `other` when its process exits. Returns `None` if it has no listener.
-///
-/// If its inter-broker listener is unknown, its first listener is watched. The controller may be unable to reach that
-/// one, so a refused connection counts only after a successful one.
+/// Starts watching broker `other`, and fences it when its process exits. Returns `None` if the broker has no listener.
+/// If the broker's inter-broker listener is unknown, its first listener is watched instead. The controller may be
+/// unable to reach that listener at all, so a refused connection then counts as an exit only if an earlier connection
+/// succeeded.
 fn watch(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitDetector>) -> Option<WatchGuard> {
     let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
     let (host, port) = inter_broker_endpoint(broker, other).or_else(first)?;
@@ -136,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_connection_means_exit_once_any_watch_has_connected() {
+    fn refused_connection_counts_as_broker_exit_after_an_earlier_connection_succeeded() {
         let detector = ExitDetector::new(false);
         assert_eq!([false, true, false, false].map(|seen| detector.has_exited(seen)), [false, true, true, true]);
     }

@@ -48,12 +48,12 @@ use types::{BrokerEpoch, Clock, ConfigError, NodeId, SeededRng, Uuid};
 /// Listeners with the addresses that they are bound to.
 pub(super) type Addresses = Vec<(Listener, SocketAddr)>;
 
-/// A node without its threads. Nothing happens until the caller runs its components.
+/// An assembled node whose threads have not been started. It does no work until the caller runs its components.
 pub(super) struct UnstartedNode {
     pub(super) broker: Arc<Broker>,
     pub(super) addresses: Addresses,
-    /// The sockets, bound but not yet listening, in the order of `addresses`. Empty if the node's owner passes it
-    /// frames directly.
+    /// The listener sockets, bound but not yet listening, in the order of `addresses`. Empty if the node uses no
+    /// sockets and receives request frames directly from its owner.
     pub(super) sockets: Vec<network::Listener>,
     pub(super) registration: Registration,
     /// Whether the quorum may have other nodes. If so, the broker is not yet registered or serving.
@@ -70,8 +70,8 @@ pub(super) fn build(
     let dirs = Dirs::open(&config, environment, &mut rng)?;
     let handles = Arc::clone(&dirs.handles);
     let built = assemble(&Arc::new(config), environment, progress, dirs, &mut rng);
-    // The metadata log may be waiting for a commit that will never run, and would keep the log directories locked
-    // forever.
+    // If assembly failed, abandon the log directories. Otherwise the metadata log could wait forever for a commit that
+    // will never run, and keep the directories locked.
     let built = built.inspect_err(|_| handles.iter().for_each(LogDirHandle::abandon))?;
     progress.log_summary();
     Ok(built)
@@ -293,8 +293,9 @@ fn quorum_dependencies(
     QuorumDependencies { committer, wal: wal, clock: Arc::clone(clock), peers, voter_change_peers }
 }
 
-/// Creates the connections to the other nodes. Handling a response for replicas, markers or shares can wait for a disk,
-/// so those do not share a thread with heartbeats and the quorum.
+/// Creates the connections to the other nodes.
+/// Replication, transaction markers and share group state use a different thread from heartbeats and the quorum,
+/// because handling their responses can block on a disk.
 fn peer_connections(
     config: &NodeConfig,
     environment: &Environment,
@@ -359,15 +360,17 @@ fn start_single_voter(
     assign_directories(config, quorum, partitions, controller)
 }
 
-/// Reports to the controller where the partitions were found. This must precede the registration, which replaces the
-/// list of log directories: this is the last startup that knows that a partition may be in a missing one.
+/// Reports to the controller which log directory each partition was found in.
+/// This must happen before the broker registers. Registering replaces the broker's list of log directories, and after
+/// that a later startup could no longer tell that a partition may be in a missing directory.
 fn assign_directories(
     config: &NodeConfig,
     quorum: &MetadataQuorum,
     partitions: &Partitions,
     controller: &ControllerClient,
 ) -> Result<(), StartError> {
-    // A broker that was unregistered reports its partitions after it has registered again.
+    // If the broker is not in the metadata, it has no epoch to send the assignments with. They stay pending and are
+    // sent after it has registered.
     let Some(known) = quorum.image().broker(NodeId(config.node_id)).map(|broker| broker.epoch().0) else {
         return Ok(());
     };
@@ -401,7 +404,7 @@ fn bind(
 ) -> Result<(Addresses, Vec<network::Listener>), StartError> {
     let idle_ms = config.get_i64("connections.max.idle.ms");
     let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
-    // Outgoing responses may use as much memory as incoming requests.
+    // Use the request memory limit as the limit for buffered responses too.
     let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
@@ -447,7 +450,8 @@ fn resolve(bind: &Endpoint) -> std::io::Result<SocketAddr> {
 
 fn advertised_host(listener: &Listener, bound: SocketAddr) -> String {
     match listener.advertised.host.as_str() {
-        // Kafka uses the system's hostname here. The bound address is preferred because it is known to reach the node.
+        // With no advertised host, Kafka always uses the system's hostname. Thalweg uses the hostname only for a
+        // wildcard address. Otherwise it advertises the bound address, which is known to reach the node.
         "" if bound.ip().is_unspecified() => hostname(),
         "" => bound.ip().to_string(),
         host => host.to_owned(),
@@ -517,7 +521,8 @@ fn register(controller: &ControllerClient, registration: &Registration) -> Resul
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: request.broker_id,
         broker_epoch,
-        // The registration is published before anything is served.
+        // Report the broker as caught up to its own registration record. This is safe because that record is published
+        // before any request is served.
         current_metadata_offset: broker_epoch,
         ..BrokerHeartbeatRequest::default()
     };

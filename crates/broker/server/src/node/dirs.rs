@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 
-/// The maximum number of log lines per directory about segments that write-ahead records could not be restored to.
+/// The maximum number of warnings logged per log directory about segments into which the write-ahead file's records
+/// could not be restored.
 const MAX_SKIPPED_SEGMENT_WARNINGS: usize = 10;
 
 /// A node's locked log directories and their contents.
@@ -26,8 +27,8 @@ pub(super) struct Dirs {
 }
 
 impl Dirs {
-    /// Opens all of the node's log directories. One that fails to open is offline from the start. Startup fails if the
-    /// metadata directory fails or no directory is left for logs.
+    /// Opens all of the node's log directories. A directory that fails to open is marked offline. Startup fails only if
+    /// the metadata log directory fails to open, or if no directory for partition logs is left.
     pub(super) fn open(
         config: &NodeConfig,
         environment: &Environment,
@@ -142,7 +143,8 @@ impl Dirs {
         for name in &state.unknown {
             tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
         }
-        // A crash may have occurred between a topic's deletion and the next checkpoint.
+        // Find checkpoint entries whose partition no longer has a directory. They remain if the node crashed between a
+        // topic's deletion and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
         handle.record_compacted(state.cleaner_offsets.0.keys());
         let all = [&state.recovery_points, &state.high_watermarks, &state.log_start_offsets, &state.cleaner_offsets];
@@ -183,9 +185,10 @@ fn check_unique_dir_ids<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<()
     Ok(())
 }
 
-/// Fails if a partition has two directories with the same topic ID, since it is unknown which one holds the
-/// acknowledged records. With different topic IDs, one belongs to an older topic and is renamed as a stray once the
-/// metadata is known.
+/// Fails if a partition has two directories with the same topic ID, because it is then unknown which one holds the
+/// acknowledged records.
+/// Two directories with different topic IDs are allowed. One of them belongs to an older topic, and is renamed as a
+/// stray once the metadata is loaded.
 fn check_no_duplicate_partitions<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> Result<(), StartError> {
     let mut directories: BTreeMap<&TopicPartition, Vec<&LogDir>> = BTreeMap::new();
     for (dir, state) in dirs {
@@ -195,7 +198,8 @@ fn check_no_duplicate_partitions<'d>(dirs: impl Iterator<Item = &'d (LogDir, Log
         let mut seen: BTreeMap<Option<Uuid>, PathBuf> = BTreeMap::new();
         for dir in dirs {
             let path = dir.path().join(tp.to_string());
-            // Both directories have all records: the node crashed while the partition was moving between them.
+            // A move marker means that the node crashed while moving the partition between the two directories. Both
+            // have all records, so this duplicate is not an error.
             if partition_log::has_move_marker(dir.disk().as_ref(), &path).unwrap_or(false) {
                 continue;
             }
@@ -218,8 +222,9 @@ fn check_no_duplicate_partitions<'d>(dirs: impl Iterator<Item = &'d (LogDir, Log
 
 /// Distinguishes a log directory failure from an error that prevents startup.
 trait OrLogDirFailure<T> {
-    /// Returns a directory failure as the inner `Err`. Any error in the metadata directory is returned as the outer
-    /// `Err`, which prevents startup.
+    /// Separates errors that only take one log directory offline from errors that prevent startup. A directory failure
+    /// is returned as the inner `Err`. Any error in the metadata log directory is fatal and is returned as the outer
+    /// `Err`.
     fn or_dir_failure(self, is_metadata_dir: bool) -> Result<Result<T, DiskError>, LogError>;
 }
 
@@ -233,7 +238,8 @@ impl<T> OrLogDirFailure<T> for Result<T, LogError> {
     }
 }
 
-/// Returns the broker epoch of the last clean shutdown, or none if a log directory is missing or disagrees.
+/// Returns the broker epoch recorded at the last clean shutdown. Returns -1 if a log directory is missing, or if the
+/// log directories recorded different epochs.
 fn previous_broker_epoch(opened: &[Result<(LogDir, LogDirState), DiskError>]) -> BrokerEpoch {
     let mut epochs = opened.iter().map(|dir| dir.as_ref().ok()?.1.clean_shutdown.map(|clean| clean.broker_epoch));
     let first = epochs.next().flatten();
@@ -266,7 +272,8 @@ fn ready(dir: &mut LogDir, state: &LogDirState, rng: &mut SeededRng) -> Result<(
     if dir.meta().directory_id.is_none() {
         dir.set_directory_id(Uuid::random(rng))?;
     }
-    // From here on a crash requires recovery, including a crash during recovery.
+    // Mark the directory as in use before recovery starts, so that the next startup runs recovery after any crash,
+    // including a crash during this recovery.
     dir.mark_in_use()?;
     replay_wal(dir, state.clean_shutdown.is_some())
 }

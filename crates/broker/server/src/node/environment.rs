@@ -27,13 +27,14 @@ pub struct Environment {
     pub workers: Arc<dyn ParallelRunner>,
     /// The seed for all of the node's randomness.
     pub seed: u64,
-    /// The size in bytes of each half of a log directory's write-ahead file.
+    /// The size in bytes of one area of a log directory's write-ahead file. Each file consists of two areas.
     pub wal_area_bytes: u64,
     /// The safety checks to skip. None are skipped except in negative-control tests.
     pub disabled_checks: DisabledSafetyChecks,
-    /// Returns the process's free memory to the operating system. If `all` is true, memory freed by the calling thread
-    /// is returned immediately; otherwise only once it has been free for a while. Called after work with a high
-    /// temporary memory use.
+    /// Returns the process's unused heap memory to the operating system. Called after work that temporarily uses a lot
+    /// of memory.
+    /// If `all` is true, memory freed by the calling thread is returned immediately. Otherwise memory is returned only
+    /// after it has been unused for a while.
     pub release_memory: fn(all: bool),
 }
 
@@ -82,7 +83,8 @@ impl ParallelRunner for Threads {
 pub enum Network {
     /// Over operating system sockets.
     Sockets,
-    /// The node's owner passes it frames directly. Its addresses are those in its configuration.
+    /// The node opens no sockets, and its owner passes request frames to it directly. The node's addresses are taken as
+    /// they are from its configuration.
     Frames,
 }
 

@@ -1,8 +1,8 @@
-//! The work of the heartbeat thread: this broker's registration and heartbeats, and on the active controller fencing
-//! and the other periodic tasks.
-//!
-//! Nothing here may block: no disk or network I/O, and no lock that another thread holds during I/O. A late tick gets
-//! a healthy broker fenced, or leaves a dead one in charge. Everything else belongs in [`super::housekeeping`].
+//! The work of the heartbeat thread. It registers this broker and sends its heartbeats. On the active controller, it
+//! also fences brokers and runs the controller's other periodic tasks.
+//! Code on this thread must never block: it must do no disk or network I/O, and take no lock that another thread holds
+//! during I/O. A late tick can get a healthy broker fenced, or leave a dead broker as partition leader. Work that may
+//! block belongs in [`super::housekeeping`].
 
 use super::background_requests::BackgroundRequests;
 use super::broker_liveness::BrokerLivenessWatches;
@@ -30,7 +30,8 @@ pub(super) struct Heartbeat {
     broker: Arc<Broker>,
     lifecycle: Lifecycle,
     requests: BackgroundRequests,
-    /// A token that has a second owner while AssignReplicasToDirs requests are in flight.
+    /// Tracks whether AssignReplicasToDirs requests are in flight. They hold a clone of this `Arc`, so its strong count
+    /// is greater than 1 until they finish.
     dir_assignment_token: Arc<()>,
     liveness_watches: BrokerLivenessWatches,
     controller_tasks: [(Interval, ControllerTask); 4],
@@ -63,7 +64,8 @@ impl Heartbeat {
 
     /// Runs the tasks that are due.
     pub(super) fn tick(&mut self, now: Monotonic) {
-        // Do this before the heartbeat, which may report that a new partition's log directory has failed.
+        // Send the log directory assignments before the heartbeat. The heartbeat may report a failed log directory, and
+        // the controller needs to know which new replicas are in it.
         self.assign_replicas();
         self.requests.poll_all();
         self.lifecycle.step(now, &self.broker.replica_manager.offline_dirs(), &mut self.requests);
@@ -84,8 +86,8 @@ impl Heartbeat {
         Ok(())
     }
 
-    /// Reports the log dirs of new replicas to the controller (KIP-858). A later start then does not re-create a
-    /// replica whose log dir is missing.
+    /// Reports the log directory of each new replica to the controller (KIP-858). If that directory is missing at a
+    /// later startup, the recorded assignment prevents the replica from being re-created empty.
     fn assign_replicas(&mut self) {
         let epoch = self.broker.context.epoch.load(Ordering::Acquire);
         // One request at a time, so that an older assignment cannot overtake a newer one.
@@ -106,7 +108,8 @@ impl Heartbeat {
     }
 }
 
-/// Sends one request. Assignments that the controller has not decided on are sent again at a later tick.
+/// Sends one AssignReplicasToDirs request. If the controller does not process it, the assignments stay pending and are
+/// sent again on a later tick.
 async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest) {
     use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
     let code = match broker.context.controller.send_request(0, request, ASSIGN_TIMEOUT).await {
@@ -115,7 +118,8 @@ async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest
     };
     match code {
         NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
-        // UNSUPPORTED_VERSION: this `metadata.version` does not record log dirs.
+        // Treat UNSUPPORTED_VERSION as success. It means that the cluster's `metadata.version` does not record log
+        // directories.
         ErrorCode::None | ErrorCode::UnsupportedVersion => {
             broker.replica_manager.partitions.assignments.mark_processed(request)
         }

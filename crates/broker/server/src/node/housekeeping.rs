@@ -16,8 +16,8 @@ use types::{Monotonic, Timestamp};
 /// The maximum time data stays in a write-ahead file, which bounds what crash recovery rereads.
 const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
 
-/// How often long-unused memory is returned to the operating system. The allocator does this on its own only while it
-/// is allocating.
+/// How often memory that has been unused for a while is returned to the operating system. This needs a timer, because
+/// the allocator returns memory by itself only while the process is allocating.
 const MEMORY_RELEASE_INTERVAL_MS: i64 = 2_000;
 
 /// Removes the deleted segments and topics that are due, for as long as `should_continue` returns true.
@@ -91,7 +91,8 @@ impl HousekeepingState {
         }
     }
 
-    /// Runs once the broker is unfenced. It has then caught up with the metadata, so stray directories are known.
+    /// Completes startup once the broker is unfenced: renames stray partition directories and marks the node as ready.
+    /// Strays can be identified only now, when the broker has caught up with the metadata.
     fn finish_startup(&mut self) {
         self.is_starting = false;
         self.broker.replica_manager.partitions.rename_stray_dirs();

@@ -56,7 +56,8 @@ enum Stage {
     /// Registered, and sending periodic heartbeats.
     Registered,
     AwaitingHeartbeat(oneshot::Receiver<Result<BrokerHeartbeatResponse, ApiError>>),
-    /// A controller-only node has registered its endpoints. It has no session.
+    /// The node is a controller only and has registered its endpoints. Unlike a broker, it has no session and sends no
+    /// heartbeats.
     ControllerRegistered,
 }
 
@@ -76,7 +77,8 @@ pub(crate) struct Lifecycle {
     deadlines: RegistrationDeadlines,
     registrar: ControllerRegistrar,
     listeners: PendingListeners,
-    /// When the next heartbeat to all voters may be sent.
+    /// The earliest time at which the next heartbeat may be broadcast to all voters. Heartbeats are broadcast when this
+    /// node may not know the active controller.
     next_broadcast: Monotonic,
 }
 
@@ -104,8 +106,8 @@ impl Lifecycle {
     pub(crate) fn step(&mut self, now: Monotonic, offline: &[Uuid], requests: &mut BackgroundRequests) {
         let reached = self.broker.context.lifecycle_stage.load(Ordering::Acquire);
         if reached == lifecycle_stage::SHUTDOWN_APPROVED {
-            // The broker is fenced. Another heartbeat would unfence it and leave other nodes waiting for it until its
-            // session expires.
+            // The controller has fenced the broker and approved its shutdown, so stop sending heartbeats. Another
+            // heartbeat would unfence the broker, and other nodes would then wait for it until its session expires.
             return;
         }
         self.report_failure(now, reached == lifecycle_stage::STARTING);
@@ -139,8 +141,9 @@ impl Lifecycle {
         }
     }
 
-    /// Sends heartbeats to all voters while this node may not know the active controller. A node whose metadata disk
-    /// hangs does not notice an election, but its broker must not lose its session for that.
+    /// Sends a heartbeat to every voter if this node may not know which one is the active controller.
+    /// A node whose metadata disk hangs does not notice a controller election. Broadcasting ensures that its heartbeats
+    /// still reach the new controller, so that the broker keeps its session.
     fn maybe_broadcast_heartbeat(&mut self, now: Monotonic, offline: &[Uuid]) {
         let is_overdue = match self.stage {
             Stage::AwaitingHeartbeat(_) => now >= self.next,
@@ -159,7 +162,8 @@ impl Lifecycle {
         }
     }
 
-    /// Warns when the node has had no controller for a while, and halts a startup that is permanently rejected.
+    /// Reports repeated registration or heartbeat failures. Logs a warning if the node has not reached a controller for
+    /// a while. During startup, halts the node if the controller keeps rejecting it with a permanent error.
     fn report_failure(&mut self, now: Monotonic, is_starting: bool) {
         let Some(failure) = self.broker.context.quorum.no_leader_error().or_else(|| self.last_error.clone()) else {
             self.deadlines = RegistrationDeadlines::default();
@@ -176,8 +180,8 @@ impl Lifecycle {
         }
     }
 
-    /// Describes the cause and fix of a failed registration or heartbeat, whose responses have an error code but no
-    /// message.
+    /// Returns an error that explains why a registration or heartbeat failed and how to fix it. The controller's
+    /// responses to these requests contain only an error code and no message.
     fn explain_error(&self, code: ErrorCode, error: Option<&ApiError>) -> Option<ApiError> {
         let reason = match (code, error) {
             (ErrorCode::None, _) => return None,
@@ -197,8 +201,8 @@ impl Lifecycle {
         Some(ApiError::new(code, reason))
     }
 
-    /// Returns whether another broker in controlled shutdown is waiting for this one to confirm that it has seen the
-    /// new leaders.
+    /// Returns whether another broker's controlled shutdown may be waiting for this broker's next heartbeat. That
+    /// shutdown is approved only after this broker reports a metadata offset that includes the new partition leaders.
     fn blocks_peer_shutdown(&self) -> bool {
         let image = self.broker.context.quorum.borrow_image();
         let leaves = |other: &BrokerRegistration| {
@@ -211,7 +215,8 @@ impl Lifecycle {
         let (sender, receiver) = oneshot::channel();
         let (broker, request) = (Arc::clone(&self.broker), self.registration.clone());
         requests.add(async move {
-            // Controllers also register their endpoints. Each retries until it succeeds.
+            // A node with the controller role also registers its controller endpoints. Both registrations are retried
+            // until they succeed.
             let controller = match &request.controller {
                 Some(request) => register_controller(&broker, request).await,
                 None => Ok(()),

@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use telemetry::ServiceStatus;
 
-/// Scrapers and probes open one connection at a time.
+/// The maximum number of connections to the metrics listener. A small limit is enough, because each scraper or health
+/// probe opens only one connection at a time.
 const CONNECTIONS_MAX: usize = 64;
 const MAX_CONNECTIONS_PER_IP: usize = 16;
 
@@ -37,7 +38,8 @@ pub(super) fn start(address: &str, observed: Arc<MonitoredNode>) -> Result<Optio
     }
     let limits =
         Limits { connections: CONNECTIONS_MAX, connections_per_address: MAX_CONNECTIONS_PER_IP, ..Limits::default() };
-    // The configuration has already been checked for ports that are open to other machines.
+    // Skip the listener's own check for insecure ports, because config validation has already checked which ports are
+    // reachable from other machines.
     let options = ListenerOptions { allow_insecure: true, limits, ..ListenerOptions::default() };
     let listener = Listener::open(address, &options).map_err(|error| match error {
         ListenError::Bind(address, source) | ListenError::Address(address, source) => {
@@ -98,8 +100,9 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 
+    /// Covers attack S49 of `docs/internals/attacks.md`.
     #[tokio::test]
-    async fn s49_idle_connections_do_not_block_health_probes() {
+    async fn idle_connections_do_not_block_health_probes() {
         let (clock, metrics) = (crate::Environment::real().clock, Arc::default());
         let observed = MonitoredNode::new(Arc::new(RecoveryProgress::new(clock, metrics)));
         let service =
@@ -113,7 +116,8 @@ mod tests {
         let mut response = String::new();
         probe.read_to_string(&mut response).await.expect("the probe should get a response");
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
-        // The newest idle connection is still open, so the probe did not wait for the others to time out.
+        // The newest idle connection is still open. This shows that the health probe was served without waiting for the
+        // idle connections to time out.
         let last = idle_connections.last().expect("many").try_read(&mut [0]);
         assert_eq!(last.map_err(|error| error.kind()), Err(std::io::ErrorKind::WouldBlock));
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Threads that many nodes never need. Housekeeping starts each one when it first has work, so they cost nothing at
-//! startup or on an idle node.
+//! Threads that are started on demand, because many nodes never need them. The housekeeping thread starts each one when
+//! it first has work, so unused threads cost nothing.
 
 use apis::Broker;
 use parking_lot::Mutex;
@@ -45,7 +45,8 @@ impl OnDemandThread {
         }
     }
 
-    /// Joins the thread, which must already have been told to stop. A thread that has not started never will.
+    /// Waits for the thread to exit. The caller must already have told it to stop. If the thread has not been started
+    /// yet, this call prevents it from ever starting.
     pub(super) fn join(&self) {
         let state = std::mem::replace(&mut *self.0.lock(), State::Finished);
         if let State::Running(thread) = state {

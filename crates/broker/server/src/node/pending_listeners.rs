@@ -1,11 +1,9 @@
 //! Opens the client listeners when the broker is ready.
-//!
-//! A starting broker refuses connections, as Kafka does. Some clients interpret a connection that is accepted and then
-//! closed as a TLS mismatch, and do not retry. The listeners open in two steps:
-//!
-//! 1. They listen just before the heartbeat that can unfence the broker, because the controller interprets a refused
-//!    connection to an unfenced broker as a sign that its process has exited.
-//! 2. They accept once the broker is unfenced.
+//! A starting broker refuses connections, as Kafka does. Accepting and then closing them would be worse, because some
+//! clients interpret that as a TLS mismatch and do not retry. The listeners open in two steps:
+//! 1. The sockets start listening just before the heartbeat that can unfence the broker. This cannot wait longer,
+//!    because the controller treats a refused connection to an unfenced broker as a sign that its process has exited.
+//! 2. The listeners start accepting connections once the broker is unfenced.
 
 use super::StartError;
 use network::{Listener, ReservedSocket};

@@ -4,11 +4,11 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Nice value of background threads. They still get a fair share of a busy core, because they may hold locks that
-/// others wait for.
+/// The nice value of background threads. It is moderate so that they still get a reasonable share of a busy core,
+/// because they may hold locks that other threads wait for.
 const BACKGROUND_NICE: i32 = 5;
-/// Time slice requested by background threads. Since Linux 6.12, a waking thread with a shorter slice runs first, and
-/// all other threads have a shorter slice by default.
+/// The scheduler time slice that background threads request. It is deliberately longer than the default. Since Linux
+/// 6.12, a waking thread with a shorter slice runs first, so all other threads take precedence over background threads.
 const BACKGROUND_TIME_SLICE: Duration = Duration::from_millis(20);
 
 /// The original version of the kernel's `struct sched_attr`.
@@ -36,10 +36,11 @@ fn set(attributes: SchedAttr) -> bool {
 
 /// Lowers the calling thread's priority below that of the threads that serve clients.
 pub(crate) fn lower_priority() {
-    // The whole process may have been started with a higher nice value.
+    // Keep the current nice value if it is already higher, as it is when the whole process was started at low priority.
     let nice = rustix::process::getpriority_process(None).map_or(BACKGROUND_NICE, |nice| nice.max(BACKGROUND_NICE));
     if !set(SchedAttr { nice, runtime: BACKGROUND_TIME_SLICE.as_nanos() as u64, ..SchedAttr::default() }) {
-        // If the older call is rejected too, all threads keep the same priority.
+        // Fall back to `setpriority` if `sched_setattr` is rejected. If that fails too, this thread keeps the same
+        // priority as all others.
         let _ = rustix::process::setpriority_process(None, nice);
     }
 }
@@ -83,7 +84,8 @@ mod tests {
     /// Returns the calling thread's scheduling policy number and nice value.
     fn current_policy_and_nice() -> (u32, i32) {
         let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
-        // Skip past the thread name, which may contain anything. The rest starts at field 3.
+        // Skip the thread name (field 2), which may contain spaces and parentheses. The first element of `fields` is
+        // therefore field 3.
         let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
         (fields[41 - 3].parse().unwrap(), fields[19 - 3].parse().unwrap())
     }

@@ -165,7 +165,7 @@ fn leader_partitions<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<Leade
     let mut led = Vec::new();
     for topic in image.topics().iter() {
         for (index, registration) in topic.partitions_from(0).filter(|(_, one)| one.leader == broker.context.node_id) {
-            // A partition whose log cannot be opened will soon get another leader.
+            // Skip a partition whose log could not be opened. Another node will soon become its leader.
             let Some(partition) = broker.replica_manager.partitions.get(topic.id(), index) else { continue };
             let view = partition.view(topic.id());
             led.push(LeaderPartitionStats {

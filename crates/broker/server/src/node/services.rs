@@ -23,13 +23,14 @@ impl ServiceHost {
         let config = &self.broker.context.config;
         let dynamic = dynamic_configs(config, &self.broker.context.image());
         let pairs = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        // The node itself logs invalid settings, and keeps the old ones too.
+        // If the dynamic configs are invalid, fall back to the static configuration. The error is not logged here,
+        // because the node already logs it (and keeps its previous settings).
         let changed = (!dynamic.is_empty()).then(|| config.with_dynamic_configs(pairs).ok()).flatten();
         changed.map_or_else(|| Arc::clone(config), Arc::new)
     }
 
-    /// Returns the address of a listener for local clients: its advertised host, which its certificate names, and its
-    /// bound port.
+    /// Returns the `host:port` at which clients on this machine can reach a listener. The host is the advertised host,
+    /// because the TLS certificate names that host. The port is the one that the listener is bound to.
     #[must_use]
     pub fn listener_address(&self, listener: &str) -> String {
         let found = self.bound_addrs.iter().find(|(name, _)| name == listener).or(self.bound_addrs.first());
@@ -39,14 +40,15 @@ impl ServiceHost {
         format!("{host}:{}", found.map_or(0, |(_, address)| address.port()))
     }
 
-    /// Returns whether the ACLs allow `action`. With `api`, also records the decision in the audit log under that name.
+    /// Returns whether the ACLs allow `action`. If `api` is set, also records the decision in the audit log under that
+    /// API name.
     #[must_use]
     pub fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
         let authorization = &self.broker.authorization;
         api.map_or_else(|| authorization.allow(action), |api| authorization.authorize_deferred(api, action))
     }
 
-    /// Records a decision of the service `api` in the audit log.
+    /// Records in the audit log that the service named `api` allowed or denied `action`.
     pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
         let Action { principal, host, operation, resource } = *action;
         let (client_id, listener, decision_reason) = ("", "HTTP", &"decided by the ACLs on the topic or the cluster");

@@ -1,5 +1,5 @@
-//! A node without threads, for the simulator. It has the same components as a [`Node`](super::Node), and its owner
-//! steps them in any order.
+//! A node without threads, for the simulator. It has the same components as a [`Node`](super::Node), but the caller
+//! runs them one step at a time, in any order.
 //!
 //! Each method performs one iteration of one of a node's threads. This module knows nothing about the simulation and
 //! makes no scheduling decisions. Timeouts use tokio, so futures must be polled within a runtime.
@@ -37,7 +37,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::task::LocalSet;
 use types::{Monotonic, Uuid};
 
-/// A node that is stepped manually by its owner.
+/// A node without threads. The caller drives it by calling one method for each step of work that a thread would do.
 pub struct SteppedNode {
     broker: Arc<Broker>,
     addresses: Addresses,
@@ -204,7 +204,8 @@ impl SteppedNode {
         self.broker.context.is_ready()
     }
 
-    /// Returns whether the published metadata has this incarnation of the node registered in each of its roles.
+    /// Returns whether the published metadata shows the current incarnation of this node as registered in every role
+    /// that it has (broker, controller or both).
     #[must_use]
     pub fn is_registered(&self) -> bool {
         let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
@@ -344,8 +345,8 @@ impl SteppedNode {
         failed(&self.broker)
     }
 
-    /// Returns the reason the node has halted, if it has. Tokio catches task panics, so the caller would not see them
-    /// otherwise.
+    /// Returns the reason the node has halted, or `None` if it has not. Tokio catches panics in tasks, so this method
+    /// is the only way for the caller to learn of such a panic.
     #[must_use]
     pub fn halt_reason(&self) -> Option<String> {
         self.broker.context.halt.reason()
@@ -386,7 +387,7 @@ impl SteppedNode {
 }
 
 impl Drop for SteppedNode {
-    /// Leaves the node's state as a crash would.
+    /// Abandons the log directories without a clean shutdown, which simulates a crash.
     fn drop(&mut self) {
         self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::abandon);
     }
@@ -399,7 +400,8 @@ impl SteppedConnection {
         self.service.call(&mut self.cx, frame)
     }
 
-    /// Sets whether each later frame arrives together with the start of the next one.
+    /// Simulates a pipelining client: while `is_followed` is true, the node handles each frame as if the next frame had
+    /// already started to arrive.
     pub fn set_pipelined(&mut self, is_followed: bool) {
         self.cx.has_next_frame = is_followed;
     }

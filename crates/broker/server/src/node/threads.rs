@@ -37,10 +37,10 @@ const CONTROLLER_LOOP_NAME: &str = "controller-loop";
 const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Starts the event loops. Returns the listeners for clients, which stay closed until the broker is ready.
+    /// Starts the event loops. Returns the client listeners, which stay closed until the broker is ready.
     ///
-    /// Controller listeners get a loop of their own: the loops for clients write to the data disks, and heartbeats and
-    /// votes must not wait for that.
+    /// Controller listeners get a dedicated event loop, because the loops that serve clients write to the data disks,
+    /// and a slow write must not delay heartbeats or votes.
     pub(super) fn start_network(&mut self, sockets: Vec<network::Listener>) -> Result<PendingListeners, StartError> {
         let config = Arc::clone(&self.broker.context.config);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -86,9 +86,11 @@ impl Node {
         Ok(pending)
     }
 
-    /// Starts the thread that reloads certificates and OAuth signing keys, and waits for its first pass.
+    /// Starts the thread that reloads certificates and OAuth signing keys, and waits until it has tried to load them
+    /// once.
     ///
-    /// The thread is not joined: it may be waiting for an OAuth provider, and it holds no log dir.
+    /// The thread is not joined at shutdown, because it may be blocked on an OAuth provider. Leaving it running is safe
+    /// because it does not use any log directory.
     pub(super) fn start_credential_refresh(&mut self) -> std::io::Result<()> {
         let authentication = Arc::clone(&self.broker.authentication);
         if !authentication.has_credentials() {
@@ -174,8 +176,8 @@ impl Node {
         })
     }
 
-    /// Prepares the group lag sampler, which starts once groups may exist. When told to stop it exits by itself,
-    /// because it must write its history first.
+    /// Prepares the thread that samples consumer group lag. The thread starts once `__consumer_offsets` exists. At
+    /// shutdown it is signaled and then exits on its own, because it must write the lag history first.
     pub(super) fn prepare_lag_sampler(&mut self) {
         let config = &self.broker.context.config;
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
@@ -311,7 +313,8 @@ impl Node {
             let thread = cleaner::Thread { sleep: &pause, set_idle_priority: &priority::set_idle_priority };
             if cleaner::clean_dirtiest_log(&broker.replica_manager, at, thread) { Duration::ZERO } else { backoff }
         });
-        // Check for work no more often than an idle cleaner would.
+        // Until the cleaner thread has started, check for compacted topics only once per backoff interval, as an idle
+        // cleaner does.
         let mut next_check = self.broker.context.clock.monotonic();
         let has_compacted = move |broker: &Broker| {
             let now = broker.context.clock.monotonic();
@@ -375,7 +378,8 @@ impl Node {
     }
 }
 
-/// Runs one event loop. Each acceptor starts when its receiver turns true.
+/// Runs one event loop. Each acceptor is paired with a `watch` receiver, and starts accepting connections when the
+/// watched value becomes `true`.
 fn run_event_loop(
     broker: &Arc<Broker>,
     shares: Vec<ConnectionLoop>,

@@ -115,7 +115,7 @@ async fn nodes_and_clients_authenticate_over_tls() {
         })
         .await;
     }
-    // S45: sensitive configs are never returned.
+    // DescribeConfigs never returns the value of a sensitive config (S45).
     let described = Admin::new(client).describe_configs(&ConfigResource::Broker(Some(2))).await;
     let described = described.expect("DescribeConfigs should succeed");
     let password = described.iter().find(|entry| entry.name == "ssl.keystore.password");
@@ -153,8 +153,9 @@ async fn send_metadata_request(channel: &Channel) -> Result<(), ChannelError> {
 const ALICE_PLAIN_TOKEN: &[u8] = b"\0alice\0alice-secret";
 
 /// S11, S33: a client gets no information until it has authenticated with an enabled mechanism.
+/// Covers attacks S11, S33 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s11_s33_unauthenticated_client_gets_no_data() {
+async fn unauthenticated_client_gets_no_data() {
     let (cluster, channel) = connect_unauthenticated("login-stranger").await;
     assert!(matches!(send_metadata_request(&channel).await, Err(ChannelError::Closed { .. })));
     let connect = async || {
@@ -177,8 +178,9 @@ async fn s11_s33_unauthenticated_client_gets_no_data() {
 }
 
 /// S26: a wrong password and an unknown user get the same delayed response (KIP-306).
+/// Covers attack S26 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s26_failed_authentication_is_delayed_and_uniform() {
+async fn wrong_password_and_unknown_user_get_the_same_delayed_error() {
     let (cluster, _) = connect_unauthenticated("login-guesses").await;
     for guess in [&b"\0alice\0wrong"[..], b"\0carol\0alice-secret"] {
         let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default())
@@ -198,8 +200,9 @@ async fn s26_failed_authentication_is_delayed_and_uniform() {
 }
 
 /// S32: a connection may re-authenticate (KIP-368), but not as a different principal.
+/// Covers attack S32 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s32_reauthentication_cannot_change_principal() {
+async fn reauthentication_cannot_change_principal() {
     let (_cluster, channel) = connect_unauthenticated("login-again").await;
     for _ in 0..2 {
         assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
@@ -215,10 +218,10 @@ async fn s32_reauthentication_cannot_change_principal() {
     assert!(send_metadata_request(&channel).await.is_err());
 }
 
-/// Kafka 4.4.0 rejects re-authentication within a second of the previous one (ILLEGAL_SASL_STATE), and kafkajs
-/// re-authenticates before each request when its session is shorter than 10 s. Thalweg allows this.
+/// Kafka 4.4.0 rejects a re-authentication within one second of the previous one (ILLEGAL_SASL_STATE). Thalweg accepts
+/// it, because kafkajs re-authenticates before every request when the session lifetime is shorter than 10 s.
 #[tokio::test]
-async fn kafka_4_4_0_rejects_rapid_reauthentication_that_we_accept() {
+async fn rapid_reauthentication_is_accepted_unlike_in_kafka_4_4_0() {
     let (_cluster, channel) = connect_unauthenticated("login-early").await;
     for _ in 0..5 {
         assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
@@ -249,7 +252,7 @@ pub(crate) async fn scram_login(channel: &Channel, credentials: &Credentials) ->
 
 /// As in Kafka 4.4.0, a deleted SCRAM user's connections stay open until they must re-authenticate.
 #[tokio::test]
-async fn kafka_4_4_0_deleted_user_stays_until_reauthentication() {
+async fn deleted_scram_user_stays_connected_until_reauthentication() {
     let cluster = Cluster::start_with(
         "login-deleted",
         1,

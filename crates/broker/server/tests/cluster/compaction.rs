@@ -65,9 +65,10 @@ async fn latest_per_key(client: &Client, topic: &str) -> BTreeMap<u8, u64> {
     last
 }
 
-/// Checks I15 while records are being produced.
+/// Checks that compaction keeps the last committed value of each key (invariant I15) when it runs while records are
+/// being produced.
 #[tokio::test]
-async fn i15_compaction_keeps_latest_value_per_key_and_bounds_size() {
+async fn compaction_shrinks_log_while_keeping_latest_value_per_key() {
     let cluster = Cluster::start_with("compacts", 1, 1, &[("log.cleaner.backoff.ms", "20")]);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
@@ -79,7 +80,8 @@ async fn i15_compaction_keeps_latest_value_per_key_and_bounds_size() {
     assert_eq!(latest_per_key(&client, "t").await, expected);
 }
 
-/// The cleaner used to wait for a sync, which happens only with `durability=fsync`.
+/// Regression test: the cleaner waited for the log to be synced before compacting it, but that sync happens only with
+/// `durability=fsync`.
 #[tokio::test]
 async fn a_topic_with_page_cache_durability_is_compacted() {
     let configs = [
@@ -107,7 +109,7 @@ async fn consumer_offsets_topic_is_compacted() {
     admin.create_topic(&topic, false).await.expect("the topic should be created");
     let metadata = ".".repeat(500);
     let mut commits = 0;
-    // Write six segments. No more than three should remain for long.
+    // Commit enough offsets to fill six segments. Compaction should soon reduce them to at most three.
     while commits < 6 * SEGMENT_BYTES / (100 * 600) + 1 {
         let committed = CommittedOffset { offset: commits.cast_signed(), leader_epoch: -1, metadata: metadata.clone() };
         let offsets = (0..100).map(|partition| (("in".to_owned(), partition), committed.clone())).collect();
@@ -123,10 +125,11 @@ async fn consumer_offsets_topic_is_compacted() {
     assert!(offsets.len() == 100 && offsets.values().all(|one| one.offset == commits.cast_signed() - 1));
 }
 
-/// The files disappear while the cleaner reads them, which must not count as a disk failure.
+/// Deleting a topic removes its files while the cleaner is reading them. The resulting errors must not count as a disk
+/// failure.
 #[tokio::test]
 async fn deleting_topic_during_compaction_keeps_log_dir_online() {
-    // The cleaner is throttled after each segment for longer than a deletion takes.
+    // Throttle the cleaner so that its pause after each segment is longer than a topic deletion takes.
     let slow = [("log.cleaner.backoff.ms", "20"), ("log.cleaner.io.max.bytes.per.second", "4000000")];
     let cluster = Cluster::start_with("deleted", 1, 1, &slow);
     cluster.wait_ready().await;

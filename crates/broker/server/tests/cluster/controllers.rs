@@ -9,7 +9,8 @@ use protocol::messages::unregister_controller_request::UnregisterControllerReque
 use record::control::{Voter, VoterEndpoint, Voters};
 use types::{ErrorCode, NodeId};
 
-/// Keeps node 1 the leader on a busy machine, because a new leader has no record of earlier fetches.
+/// A long fetch timeout, so that node 1 stays the quorum leader even on a busy machine. The tests need a stable leader,
+/// because a new leader does not know when the other nodes last fetched.
 const LONG_FETCH_TIMEOUT: [(&str, &str); 1] = [("controller.quorum.fetch.timeout.ms", "30000")];
 const METADATA_LOG: &str = "__cluster_metadata-0/00000000000000000000.log";
 
@@ -82,13 +83,14 @@ async fn stopped_voter_and_observer_lag_until_restarted() {
 }
 
 #[tokio::test]
-async fn voter_can_change_port_and_be_unregistered_after_removal() {
+async fn voter_that_changed_its_port_can_be_removed_and_unregistered() {
     let (mut cluster, admin) = start_three_voters("voter-moves", 3).await;
     cluster.stop(3).await;
     let port = cluster.change_controller_port(3);
     cluster.start_node(3);
     wait_until("the quorum reports the new port", async || quorum(&admin).await.controllers[&3][0].port == port).await;
-    // The controller's registration also has the port, so only the log shows that UpdateRaftVoter was applied.
+    // The new port could have come from the controller's registration, so check the metadata log to confirm that
+    // UpdateRaftVoter was applied.
     let moved = quorum(&admin).await;
     let record = voters_record(&moved, &[1, 2, 3]);
     wait_until("the voters record has the new port", async || has_record(&cluster, 2, &record)).await;
@@ -105,9 +107,10 @@ async fn voter_can_change_port_and_be_unregistered_after_removal() {
     assert_eq!(unregister(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
 }
 
-/// One of the two remaining nodes does not know that node 3 is a voter, and a majority needs both of them.
+/// The leader is killed when only one of the other two nodes has the record that makes node 3 a voter. The election
+/// must still succeed, although a majority requires both nodes.
 #[tokio::test]
-async fn election_succeeds_when_a_voter_lacks_the_last_voter_change() {
+async fn election_succeeds_when_one_voter_has_not_replicated_the_latest_voter_set() {
     for lagging_node in [2, 3] {
         let mut cluster =
             Cluster::with_quorum(&format!("lacks-voters-{lagging_node}"), 3, Quorum::Dynamic, &LONG_FETCH_TIMEOUT);
@@ -158,7 +161,8 @@ async fn unregister(client: &Client, controller_id: i32) -> i16 {
     frame.decode().expect("the UnregisterController response should decode").error_code
 }
 
-/// As in Apache Kafka 4.4.0. Such topics used to get the controller's defaults, and with them a single replica.
+/// As in Apache Kafka 4.4.0, an auto-created topic uses the defaults of the broker that received the request.
+/// Regression test: such topics got the controller's defaults instead, and therefore only one replica.
 #[tokio::test]
 async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
     let mut cluster = Cluster::with_quorum("broker-defaults", 3, Quorum::DedicatedController, &[]);
@@ -183,7 +187,8 @@ async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
     }
 }
 
-/// The other voters would wait for an hour if they did not detect the process exit.
+/// The fetch timeout is one hour, so a new leader is elected in time only if the other voters detect that the active
+/// controller's process has exited.
 #[tokio::test]
 async fn killed_active_controller_is_replaced_without_fetch_timeout() {
     let mut cluster = Cluster::start_with("no-timeout", 3, 3, &[("controller.quorum.fetch.timeout.ms", "3600000")]);

@@ -60,7 +60,8 @@ fn allow(operation: Operation, resource_type: ResourceType, name: &str) -> Acl {
     Acl { resource_type, name: name.into(), pattern: Pattern::Literal, principal, host, operation, permission }
 }
 
-/// The node used to send the records to itself in plaintext. It needs no credentials of its own for this.
+/// Regression test: a node with a TLS listener sent dead-letter records to itself in plaintext. The node must be able
+/// to write these records without having SASL credentials of its own.
 #[tokio::test]
 async fn single_node_with_tls_writes_dead_letter_records() {
     let (_cluster, admin) = start("dlq-tls", &[("sasl.mechanism.inter.broker.protocol", "GSSAPI")]).await;
@@ -72,7 +73,7 @@ async fn single_node_with_tls_writes_dead_letter_records() {
 }
 
 #[tokio::test]
-async fn dead_letters_use_permissions_of_the_configuring_user() {
+async fn dead_letter_writes_are_authorized_as_the_user_who_configured_them() {
     let audit = TempDir::new("dlq-audit");
     let audit_log = audit.join("audit.log");
     let configs = [

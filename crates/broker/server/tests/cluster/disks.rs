@@ -18,9 +18,9 @@ async fn restart_with_empty_disk(cluster: &mut Cluster, node: i32) {
     cluster.wait_in_sync("t", 3).await;
 }
 
-/// Regression test: the node's replicas waited forever for the old disk.
+/// Regression test: after a node's disk was replaced, its replicas waited forever for the old disk to come back.
 #[tokio::test]
-async fn node_with_new_disk_replicates_and_can_become_leader() {
+async fn node_with_replaced_disk_can_become_leader_after_catching_up() {
     let (mut cluster, client, producer) = setup(Cluster::start_with("new-disk", 3, 1, &[]), 1).await;
     produce(&producer, "t", 0..10).await;
     restart_with_empty_disk(&mut cluster, 3).await;
@@ -50,7 +50,8 @@ async fn new_replica_persists_log_start_offset_before_joining_isr() {
     assert_eq!(cluster.read_text(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
 }
 
-/// A disk with slow write-back. Records the most bytes by which a segment was ahead of its last write-back.
+/// A disk with slow write-back. Tracks the largest number of bytes that had been appended to a segment but not yet
+/// written back.
 #[derive(Debug, Default)]
 struct SlowWriteBackDisk {
     disk: RealDisk,
@@ -89,8 +90,8 @@ impl DiskFileWrapper for SlowFile {
     }
 }
 
-/// Regression test: the follower appended at network speed, so its syncs wrote tens of megabytes and delayed all
-/// others.
+/// Regression test: a follower that was catching up appended at network speed, so each of its syncs wrote tens of
+/// megabytes and delayed every other sync on the disk.
 #[tokio::test]
 async fn catching_up_follower_bounds_its_unsynced_bytes() {
     let (mut cluster, _, producer) = setup(Cluster::start_with("ahead", 3, 1, &[]), 1).await;

@@ -26,8 +26,8 @@ async fn wait_for_leader(admin: &Admin, leader: i32) {
     wait_until(&format!("the leader is {leader}"), leads).await;
 }
 
-/// After a clean shutdown, the registration carries the previous broker epoch. After a kill it carries none, and the
-/// replica must wait.
+/// A broker that shut down cleanly registers with its previous broker epoch, so its replica can be elected. A broker
+/// that was killed registers without one, so its replica must wait.
 #[tokio::test]
 async fn cleanly_stopped_caught_up_replica_can_be_elected() {
     let (mut cluster, admin, _) = setup("clean-epoch", "2").await;
@@ -38,9 +38,10 @@ async fn cleanly_stopped_caught_up_replica_can_be_elected() {
     wait_for_leader(&admin, 3).await;
 }
 
-/// Regression test: the election waited for the next leader rebalance, which may be disabled.
+/// Regression test: after unclean election was enabled, the election did not run until the next automatic leader
+/// rebalance, which may be disabled.
 #[tokio::test]
-async fn enabling_unclean_election_elects_leader_and_producer_resumes() {
+async fn producer_resumes_on_offline_partition_once_unclean_election_is_enabled() {
     let (mut cluster, admin, producer) = setup("unclean", "1").await;
     cluster.stop(3).await;
     produce(&producer, "t", 100..103).await;

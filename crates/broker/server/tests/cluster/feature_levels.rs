@@ -114,7 +114,7 @@ async fn coordinators_work_at_every_metadata_version() {
 }
 
 #[tokio::test]
-async fn coordinators_work_at_every_lower_level_of_each_feature() {
+async fn coordinators_work_with_each_feature_set_below_its_maximum_level() {
     let latest = features_at(MetadataVersion::LATEST);
     let is_optional = |name: &str| name != metadata::METADATA_VERSION && name != metadata::KRAFT_VERSION;
     for feature in SUPPORTED_FEATURES.iter().filter(|feature| is_optional(feature.name)) {
@@ -124,7 +124,8 @@ async fn coordinators_work_at_every_lower_level_of_each_feature() {
     }
 }
 
-/// The next producer aborts the open transaction. The record for that used to crash the node at every start.
+/// Also covers a new producer aborting the transaction that was left open. Regression test: the record written for that
+/// abort crashed the node at every start.
 #[tokio::test]
 async fn transaction_version_can_change_while_a_transaction_is_open() {
     for (from, to) in [(2, 0), (2, 1), (1, 0), (0, 2)] {

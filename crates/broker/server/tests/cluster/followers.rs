@@ -1,4 +1,5 @@
-//! Tests with a follower fetch wait of one hour. No `acks=all` request may depend on that wait expiring.
+//! Tests in which follower fetches wait up to one hour for data. An `acks=all` request must complete without waiting
+//! for such a fetch to time out.
 
 use super::nodes::{Cluster, Quorum, wait_until};
 use crate::{consume, produce};
@@ -34,7 +35,7 @@ async fn new_and_idle_partitions_replicate_during_a_long_fetch_wait() {
         create_topic(&client, topic, [1, 2, 3]).await;
         produce(&producer, topic, 0..3).await;
     }
-    // The responses for the later topics had no data for the first, so it is idle in the fetch session by now.
+    // Topic `a` had no new data while `b` and `c` were replicated, so its partition is now idle in the fetch session.
     for topic in ["a", "b", "c"] {
         produce(&producer, topic, 3..6).await;
         assert_eq!(consume(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
@@ -57,7 +58,7 @@ async fn follower_switches_to_new_leader_during_a_long_fetch_wait() {
 /// those it did not lead, because the controller waits for its session to expire. Here the session timeout is an hour,
 /// and both kinds of partitions stay available.
 #[tokio::test]
-async fn killed_broker_is_fenced_without_waiting_for_its_session() {
+async fn killed_broker_is_fenced_before_its_session_times_out() {
     let configs = [LONG_FETCH_WAIT[0], LONG_FETCH_WAIT[1], LONG_SESSION];
     let mut cluster = Cluster::start_with("sessions", 3, 1, &configs);
     cluster.wait_ready().await;
@@ -91,7 +92,8 @@ async fn broker_killed_right_after_startup_is_fenced_promptly() {
     }
 }
 
-/// Regression test: a controller-only node has no inter-broker listener, and so watched no brokers.
+/// Regression test: a controller-only node did not monitor any broker for process exit, because it has no inter-broker
+/// listener.
 #[tokio::test]
 async fn dedicated_controller_fences_killed_broker_promptly() {
     let mut cluster = Cluster::with_quorum("watched-apart", 3, Quorum::DedicatedController, &[LONG_SESSION]);
@@ -108,8 +110,9 @@ async fn is_fenced(admin: &Admin, node: i32) -> bool {
     brokers.iter().any(|(broker, is_fenced)| broker.id == node && *is_fenced)
 }
 
-/// In librdkafka 2.16.0, if one Metadata response both moves a partition and drops its old leader from the broker list,
-/// the partition may have no broker for up to a second.
+/// If one Metadata response both changes a partition's leader and omits the old leader from the broker list, librdkafka
+/// 2.16.0 may leave the partition without a broker for up to a second. A killed broker is therefore still listed in
+/// responses to librdkafka.
 #[tokio::test]
 async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
     let mut cluster = Cluster::start_with("still-listed", 4, 1, &[LONG_SESSION]);
@@ -137,15 +140,17 @@ async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
     })
     .await;
     for software in ["librdkafka", "confluent-kafka-python"] {
-        // The cleanly stopped broker had moved its leaderships before it left the list.
+        // The killed broker 3 is still listed. Broker 4 is not, because it stopped cleanly and moved its leaderships
+        // first.
         assert_eq!(metadata_for(software, Some(&["t"])).await, (vec![1, 2, 3], 1), "{software}");
         assert_eq!(metadata_for(software, None).await, (vec![1, 2], 1), "{software}");
     }
 }
 
-/// Versions before 10 have no current leader field. The follower used to close the connection instead of responding.
+/// Produce responses before v10 have no current leader field. Regression test: a follower closed the connection instead
+/// of responding to those versions.
 #[tokio::test]
-async fn follower_rejects_produce_with_leader_hint_from_v10() {
+async fn produce_rejected_by_follower_includes_leader_hint_only_in_v10_and_later() {
     let (_cluster, client, producer) = setup("refuses").await;
     create_topic(&client, "t", [1, 2, 3]).await;
     produce(&producer, "t", 0..1).await;

@@ -15,7 +15,7 @@ use std::sync::{Arc, mpsc};
 use tokio::sync::oneshot;
 use types::{ErrorCode, Uuid};
 
-/// The sync hangs until this is dropped.
+/// Keeps a sync blocked until this guard is dropped.
 type BlockGuard = mpsc::SyncSender<Infallible>;
 
 /// A disk on which one sync of the metadata log directory hangs.
@@ -107,7 +107,8 @@ async fn persisting_a_vote_does_not_block_event_loops() {
     let fetch = FetchRequest { topics, ..FetchRequest::default() };
     let options = ChannelOptions { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..ChannelOptions::default() };
     let (address, mut waiting) = (cluster.controller_address(3), Vec::new());
-    // Connections are assigned to loops round-robin, so a later one shares its loop with a fetch.
+    // Connections are assigned to event loops round-robin. Open more connections than there are loops, so that one of
+    // them shares a loop with a pending fetch.
     for _ in 0..=std::thread::available_parallelism().expect("the number of cores should be available").get() {
         let channel =
             Channel::connect(&address, options.clone()).await.expect("the event loop should respond to ApiVersions");

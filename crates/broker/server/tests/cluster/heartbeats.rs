@@ -44,7 +44,8 @@ impl Drop for ClosedGateGuard {
     }
 }
 
-/// A disk on which every call hangs while `io_gate` is closed. The query for free space also hangs while `space` is.
+/// A disk on which every call hangs while `io_gate` is closed. The free space query also hangs while `free_space_gate`
+/// is closed.
 #[derive(Debug, Default)]
 struct GatedDisk {
     disk: RealDisk,
@@ -90,7 +91,8 @@ async fn leader_epochs(client: &Client) -> Vec<i32> {
     topic.partitions.iter().map(|partition| partition.leader_epoch).collect()
 }
 
-/// Hangs the disks that `hangs` selects (by node and active controller) under load. No broker may be fenced.
+/// Hangs some nodes' disks while records are produced, and asserts that no broker is fenced. A node's disk hangs if
+/// `hangs(node_id, active_controller_id)` returns true.
 async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> bool) {
     let disks: Vec<_> = (1..=3).map(|node| start(&mut cluster, node)).collect();
     let (cluster, client, producer) = setup(cluster, 3).await;
@@ -110,14 +112,15 @@ async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) 
         wait_until("the disks have hung long enough", async || since.elapsed() >= HANG_DURATION).await;
         drop(closed);
     };
-    // The outcome of a change during an election is unknown. It only has to keep the controller busy.
+    // This topic is created only to keep the controller busy. Ignore the result, because the request may or may not
+    // succeed if an election happens meanwhile.
     let (_outcome, ()) = tokio::join!(create(&other, "meanwhile", &[]), hang);
 
     tokio::time::timeout(TIMEOUT, producer.flush())
         .await
         .expect("the flush should not time out")
         .expect("the records should be acknowledged");
-    // Any fencing is decided before this change, and published before it.
+    // Create a topic as a barrier: once it appears in the metadata, any earlier fencing of a broker is visible too.
     create(&client, "after", &[]).await.expect("the controller should create the topic");
     client.refresh_topic("after", true).await.expect("the new topic should be published");
     assert_eq!(leader_epochs(&client).await, before);
@@ -155,7 +158,8 @@ async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
         ("sasl.oauthbearer.expected.audience", "kafka"),
         ("sasl.oauthbearer.expected.issuer", "provider"),
     ];
-    // The provider fails the request of each starting node. Later connections wait in its backlog forever.
+    // The OAuth provider closes the first three connections, one for each starting node. It never accepts later
+    // connections, so they hang in its listen backlog.
     let fail_first = move || {
         provider.incoming().take(3).for_each(drop);
         provider

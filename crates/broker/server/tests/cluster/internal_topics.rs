@@ -59,7 +59,8 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
             assert_eq!(set(topic, name, Some(value)).await, invalid, "{topic} {name}");
         }
         assert_eq!(set(topic, "segment.ms", Some("3600000")).await, None, "{topic}");
-        // Deleting the topic of a service resets that service.
+        // Topics whose names start with `__` cannot be deleted. A topic that stores the state of a built-in service can
+        // be deleted, which resets that service.
         let expected = topic.starts_with("__").then_some(ErrorCode::InvalidRequest);
         assert_eq!(code(admin.delete_topic(topic).await), expected, "{topic}");
     }
@@ -101,7 +102,8 @@ fn total(metrics: &str, name: &str) -> f64 {
     values.map(|value| value.parse::<f64>().expect("the metric value should be a number")).sum()
 }
 
-/// A failed append used to reload the partition, which found the transaction timed out and appended again.
+/// Regression test: when an append failed, the coordinator reloaded its partition, found the timed-out transaction, and
+/// tried the append again, in a loop.
 #[tokio::test]
 async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
     let configs = [
@@ -145,7 +147,7 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
         () = wait_until("the transaction has timed out", async || since.elapsed() > 2 * timeout) => {}
     }
     let after = loads(&cluster).await;
-    // The ISR may have shrunk just after an append was decided.
+    // Allow one reload, because the ISR may have shrunk just after the coordinator decided to append.
     assert!(before.iter().zip(after).all(|(before, after)| after <= before + 1.0), "{before:?} {after:?}");
 
     cluster.start_node(2);

@@ -1,5 +1,5 @@
-//! Consumer group lag: the correct values in situations where most monitors just subtract offsets, and lag history that
-//! survives coordinator changes.
+//! Tests of consumer group lag. They check that lag is correct in situations where subtracting offsets (as most
+//! monitors do) is not enough, and that lag history survives a change of coordinator.
 
 use super::nodes::{Cluster, wait_until};
 use crate::{TIMEOUT, client};
@@ -119,8 +119,8 @@ fn lag_counts(report: &Value) -> [Option<u64>; 3] {
     ["records", "lost", "in_transactions"].map(|name| report[name].as_u64())
 }
 
-/// Sets up the scenarios that eight lag monitors were compared on. Returns the expected (group, unread, lost, in
-/// transactions) for each.
+/// Sets up the scenarios that were used to compare eight lag monitoring tools. For each scenario, returns the group
+/// name and the expected numbers of unread records, lost records and records in open transactions.
 async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> {
     let mut expected = Vec::new();
     let mut is = |group, left, lost, in_transactions| expected.push((group, left, lost, in_transactions));
@@ -326,7 +326,7 @@ async fn lag_counts_only_readable_records() {
     let state = async |group: &str| world.report(group, "").await["partitions"][0]["state"].clone();
     assert_eq!((state("ahead").await, state("reset").await), ("past_end".into(), "negative_offset".into()));
     assert_eq!(world.report("some", "").await["partitions"][2]["state"], "nothing_committed");
-    // ListGroups reports the last minute's sample.
+    // ListGroups reports lag from a sample that is taken once a minute, so wait for the first sample.
     wait_until("all groups are sampled", async || {
         world.listed("share").await.is_some() && world.listed("behind").await.is_some()
     })
@@ -351,8 +351,8 @@ fn history_summary(report: &Value) -> (u64, i64, i64) {
 
 #[tokio::test]
 async fn lag_history_survives_coordinator_changes() {
-    // With one replica, lag cannot be measured while the coordinator that leads the topic is down, leaving a gap in the
-    // history.
+    // Use three replicas. With only one, stopping the coordinator could also take the topic offline, so its lag could
+    // not be measured and the history would have a gap.
     let configs = [("offsets.topic.num.partitions", "1"), ("default.replication.factor", "3")];
     let mut world = Fixture::start("lag-history", 3, &configs).await;
     world.create_filled_topic("t", 60).await;
@@ -370,7 +370,7 @@ async fn lag_history_survives_coordinator_changes() {
     }
     let hour = r#"{"since_ms": 3600000}"#;
     let mut before = history_summary(&world.report("t", hour).await);
-    // Allow one more in case a minute boundary passes during the test.
+    // The history spans 11 minutes, or 12 if the real clock crosses a minute boundary during the test.
     assert!(before.0 == 50 && (11..=12).contains(&(before.2 - before.1)), "{before:?}");
     world.commit("t", 60).await;
     for clean in [true, false] {
@@ -387,7 +387,8 @@ async fn lag_history_survives_coordinator_changes() {
             sampled > last
         })
         .await;
-        // The first sample may have been taken before the clock advanced, or while the topic had no leader.
+        // Wait for the history to grow, because the new coordinator's first sample may have been taken before the clock
+        // advanced, or while the topic had no leader.
         let mut after = before;
         wait_until("the lag history continues", async || {
             after = history_summary(&world.report("t", hour).await);

@@ -13,11 +13,12 @@ use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
 
-/// Keeps a busy machine from expiring a broker's session, which would move its partitions.
+/// A one-hour broker session timeout. On a busy machine a shorter session could expire, which would move the broker's
+/// partitions to other leaders.
 const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "3600000");
 
-/// Clients must authenticate and brokers have no credentials, so a broker that used the wrong listener could not
-/// replicate.
+/// Configs for a client listener that requires SASL and a plaintext inter-broker listener. The brokers have no
+/// credentials, so replication fails if a broker connects to the client listener by mistake.
 const TWO_LISTENERS: [(&str, &str); 5] = [
     ("inter.broker.listener.name", "INTERNAL"),
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"),
@@ -135,7 +136,8 @@ async fn out_of_sync_replica_leads_only_after_unclean_election() {
     produce(&producer, "t", 10..13).await;
     cluster.start_node(2);
     wait_for_leader_and_isr(&admin, "t", 3, &[2, 3]).await;
-    // With its old high watermark of 10, node 2 would expose uncommitted records after a crash.
+    // Node 2 must checkpoint its truncated high watermark at once. If the checkpoint still held the old value of 10,
+    // node 2 would expose uncommitted records after a crash.
     let checkpoint = cluster.read_text(2, "replication-offset-checkpoint");
     assert!(checkpoint.contains("\nt 0 5\n"), "{checkpoint}");
     cluster.stop(3).await;
@@ -146,7 +148,7 @@ async fn out_of_sync_replica_leads_only_after_unclean_election() {
 /// Regression test: node 2 kept its log start offset of 8 and joined the ISR without the acknowledged records at
 /// offsets 5 to 7.
 #[tokio::test]
-async fn i3_follower_truncates_below_log_start_after_unclean_election() {
+async fn follower_truncates_below_its_log_start_offset_after_unclean_election() {
     let (mut cluster, admin, producer) = setup("below-start", &[LONG_SESSION]).await;
     create_topic(&admin, "t", &[2, 3], &[("unclean.leader.election.enable", "true")]).await;
     produce(&producer, "t", 0..5).await;
@@ -160,7 +162,8 @@ async fn i3_follower_truncates_below_log_start_after_unclean_election() {
         .await
         .expect("the producer should be created");
     produce(&producer, "t", 10..16).await;
-    // After the crash, only the checkpoint records the log start offset.
+    // Kill and restart node 2 after it has rejoined, so that it has to recover its log start offset from the checkpoint
+    // file.
     cluster.start_node(2);
     wait_for_leader_and_isr(&admin, "t", 3, &[2, 3]).await;
     cluster.kill(2).await;
@@ -186,9 +189,10 @@ async fn auto_leader_rebalance_restores_preferred_leader() {
     assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
 }
 
-/// Each fetch carries one batch and the throttle allows one per 11 s, so all 40 would exceed the test timeout.
+/// Each fetch returns one batch, and the throttle allows one batch every 11 s. Replicating all 40 batches would exceed
+/// the test timeout, so the reassignment completes only if deleting the config lifts the throttle.
 #[tokio::test]
-async fn leader_throttle_delays_reassignment_until_removed() {
+async fn leader_throttle_delays_reassignment_until_throttle_config_is_deleted() {
     let (cluster, admin, producer) = setup("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION]).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("leader.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
@@ -204,8 +208,8 @@ async fn leader_throttle_delays_reassignment_until_removed() {
     produce(&producer, "free", 0..40).await;
     reassign(&admin, "held", &[2]).await;
     wait_until("replication has started", async || cluster.log_bytes(2, "held-0") > 0).await;
-    // An unthrottled reassignment of the same size between the same nodes serves as a clock: it starts later and
-    // finishes first.
+    // Instead of sleeping, run an unthrottled reassignment of the same size between the same nodes. It starts after the
+    // throttled one and must finish first.
     reassign(&admin, "free", &[2]).await;
     wait_for_leader_and_isr(&admin, "free", 2, &[2]).await;
     let moving = admin.reassignments().await.expect("the request should get a response");
@@ -218,9 +222,10 @@ async fn leader_throttle_delays_reassignment_until_removed() {
     assert_eq!(consume(admin.client(), "held", 40).await, (0..40).collect::<Vec<_>>());
 }
 
-/// The throttle allows one batch per 11 s. A follower used to fetch once a second regardless of the rate.
+/// The follower throttle allows one batch every 11 s. Regression test: a throttled follower fetched once a second
+/// regardless of the configured rate.
 #[tokio::test]
-async fn follower_respects_its_throttle_until_removed() {
+async fn follower_throttle_applies_until_config_is_deleted() {
     let configs = [("replica.fetch.max.bytes", "100"), ("metadata.max.idle.interval.ms", "500"), LONG_SESSION];
     let (cluster, admin, producer) = setup("throttled-follower", &configs).await;
     let set_rate = async |rate: Option<&str>| {
@@ -235,7 +240,7 @@ async fn follower_respects_its_throttle_until_removed() {
     produce(&producer, "held", 0..40).await;
     reassign(&admin, "held", &[2]).await;
     wait_until("replication has started", async || cluster.log_bytes(2, "held-0") > 0).await;
-    // An idle controller writes a record twice a second, which serves as a clock.
+    // Measure elapsed time by counting metadata records: an idle controller writes one every 500 ms.
     let records = async || admin.describe_quorum().await.expect("the request should get a response").high_watermark;
     let before = records().await;
     wait_until("ten more metadata records are written", async || records().await >= before + 10).await;
@@ -332,7 +337,8 @@ async fn fetch_from_node_3(client: &Client, topic_id: Uuid, version: i16) -> Lea
     LeaderHint { code: partition_response.error_code, leader, endpoints: endpoints.collect() }
 }
 
-/// No controller remains afterward, so otherwise the partitions would be unavailable until the node returns.
+/// The only controller must move its partition leaderships to other brokers before it stops. Afterward no controller is
+/// left to elect leaders, so those partitions would be unavailable until the node restarts.
 #[tokio::test]
 async fn sole_controller_moves_its_leaderships_before_stopping() {
     let (mut cluster, admin, producer) = setup("only-voter-stops", &[LONG_SESSION]).await;

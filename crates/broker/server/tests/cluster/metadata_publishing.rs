@@ -12,7 +12,8 @@ use std::time::Duration;
 use thalweg_server::Environment;
 
 const STATES: &str = "__transaction_state";
-/// After opening this many partitions at once, a node releases memory just before publishing the change.
+/// The number of partitions that a metadata change must open for the node to call its memory release hook just before
+/// publishing that change. The test uses the hook to block publishing.
 const MANY_PARTITIONS: i32 = 256;
 
 /// Blocks the metadata publisher until dropped.
@@ -43,10 +44,11 @@ async fn create_topic(client: &Client, name: &str, partitions: i32, replicas: &[
     assert_eq!(response.decode().expect("the response should decode").topics[0].error_code, 0);
 }
 
-/// Node 2 learns of a topic and becomes the transaction's coordinator in one metadata change. It used to treat the
-/// topic as deleted and complete the transaction without writing a marker to it.
+/// Node 2 learns of a new topic and becomes the transaction coordinator in the same metadata change. Regression test:
+/// because that change was not published yet, the coordinator treated the topic as deleted and completed the
+/// transaction without writing a marker to the topic.
 #[tokio::test]
-async fn i13_new_coordinator_writes_markers_to_unpublished_topic() {
+async fn new_coordinator_writes_markers_to_topic_missing_from_published_metadata() {
     let mut cluster = Cluster::start_with("publishing", 3, 1, &[]);
     cluster.wait_ready().await;
     cluster.stop(2).await;
@@ -75,7 +77,7 @@ async fn i13_new_coordinator_writes_markers_to_unpublished_topic() {
     let admin = Admin::new(client.clone());
     let has_moved = async || admin.describe_topic(STATES).await.is_ok_and(|topic| topic.partitions[0].leader == 2);
     wait_until("node 2 leads the coordinator partition", has_moved).await;
-    // The records of a later change show node 2 that the election is committed.
+    // Make another metadata change. Fetching its records tells node 2 that the leader election has been committed.
     create_topic(&client, "later", 1, &[1]).await;
     let has_all = |quorum: QuorumDescription| {
         quorum.observers.iter().any(|node| node.node_id == 2 && node.log_end_offset >= quorum.high_watermark)

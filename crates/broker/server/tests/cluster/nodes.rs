@@ -399,8 +399,8 @@ fn directory(id: i32) -> Uuid {
 }
 
 impl Member {
-    /// Writes the same files as `storage format`: with `--standalone` on the first voter of a dynamic quorum, and
-    /// `--no-initial-controllers` on the others.
+    /// Writes the same files as the `storage format` command. In a dynamic quorum, the first voter is formatted as with
+    /// `--standalone`, and every other node as with `--no-initial-controllers`.
     fn format(&self, node_id: i32, directory_id: Uuid, quorum: Quorum, features: &Features) {
         let address = self.controller_port.address();
         let endpoint =

@@ -48,7 +48,7 @@ async fn new_connections_use_dynamic_security_configs() {
         assert_eq!(alter(&admin, name, Some(value)).await, Err(ErrorCode::InvalidRequest), "{name}={value}");
     }
     assert!(connect("carol").await.is_ok());
-    // Accepted as in Kafka, because librdkafka's own tests require it (0081-admin).
+    // This config change is accepted, as it is in Kafka, because librdkafka's test `0081-admin` requires it.
     assert_eq!(alter(&admin, "sasl.kerberos.min.time.before.relogin", Some("58000")).await, Ok(()));
 
     // Client certificates are required from now on, including after a restart.

@@ -29,8 +29,8 @@ pub(super) fn member(client: &Client, group: &str) -> ShareConsumer {
     ShareConsumer::new(client.clone(), options)
 }
 
-/// Consumes at least `count` records and returns each value with its delivery count. With `releases`, every third
-/// record is released; all others are accepted.
+/// Consumes at least `count` records and returns each value with its delivery count. If `releases` is true, releases
+/// every third record. Accepts every record that it does not release.
 pub(super) async fn consume_shared(member: &mut ShareConsumer, count: usize, releases: bool) -> Vec<(u32, i16)> {
     let mut received = Vec::new();
     while received.len() < count {
@@ -93,7 +93,7 @@ async fn accepted_records_are_not_redelivered_after_node_failures() {
 }
 
 #[tokio::test]
-async fn members_share_a_partition_and_leaving_releases_records() {
+async fn records_acquired_by_a_leaving_member_are_redelivered_to_another_member() {
     let (_cluster, client, producer) = setup(Cluster::start("shares-partition", 3), 1).await;
     reset_to_earliest(&client, "workers").await;
     produce(&producer, "t", 0..20).await;
@@ -139,7 +139,8 @@ async fn setup_idle_group(name: &str) -> (Cluster, Admin, Producer) {
     (cluster, Admin::new(client), producer)
 }
 
-/// As in Apache Kafka 4.4. Members fetch again as soon as they get a response, so an early one would cause a busy loop.
+/// As in Apache Kafka 4.4, a deleted topic in a ShareFetch does not make the broker respond early. Members fetch again
+/// as soon as they get a response, so responding early would cause a busy loop.
 #[tokio::test]
 async fn deleted_topic_does_not_end_share_fetch_wait_early() {
     let (cluster, admin, producer) = setup_idle_group("shares-deleted").await;
@@ -172,7 +173,7 @@ async fn deleted_topic_does_not_end_share_fetch_wait_early() {
 }
 
 #[tokio::test]
-async fn share_group_lag_includes_records_acked_with_acks_1() {
+async fn share_group_lag_includes_each_record_as_soon_as_it_is_produced() {
     let (_cluster, admin, producer) = setup_idle_group("shares-lag").await;
     for value in 1..20 {
         produce(&producer, "t", value..value + 1).await;

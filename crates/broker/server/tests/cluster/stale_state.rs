@@ -57,9 +57,10 @@ async fn deposed_coordinator_returns_no_stable_offset() {
     depose_node_3("deposed", &[3, 1, 2], &[1, 2]).await;
 }
 
-/// Node 2 responds that it is not the leader, just as a follower of node 3 would.
+/// After its replica is removed, node 2 responds that it is not the leader, which is also what a follower of node 3
+/// would respond. Node 3 must not take that response as confirmation that it is still the coordinator.
 #[tokio::test]
-async fn removed_replica_does_not_confirm_a_deposed_coordinator() {
+async fn response_from_removed_replica_does_not_confirm_leadership_of_deposed_coordinator() {
     depose_node_3("moved-away", &[3, 2], &[1]).await;
 }
 
@@ -110,10 +111,11 @@ async fn delete_records_before(client: &Client, offset: i64) -> (i16, i64) {
     (result.error_code, result.low_watermark)
 }
 
-/// The second response used to report the leader's own log start offset, although the next leader would expose those
-/// records again.
+/// Checks invariant I11. Regression test: while a follower had not yet applied a deletion, a second DeleteRecords
+/// request reported the leader's own log start offset as the low watermark. If that follower had become the leader, the
+/// deleted records would have reappeared.
 #[tokio::test]
-async fn i11_low_watermark_is_the_lowest_log_start_in_the_isr() {
+async fn low_watermark_is_the_lowest_log_start_offset_in_the_isr() {
     let (_cluster, admin, peers) = setup("low-watermark", &[("replica.lag.time.max.ms", "3600000")]).await;
     create_topic(&admin, "t", &[1, 3]).await;
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
@@ -129,11 +131,11 @@ async fn i11_low_watermark_is_the_lowest_log_start_in_the_isr() {
         .await;
 }
 
-/// The leader has dropped the epochs of its deleted records, so it cannot report where such a log diverged. The
-/// follower used to keep its own records up to the leader's log start offset, whether its log ended there or was
-/// truncated there.
+/// Checks invariant I5. The leader forgets the leader epochs of deleted records, so it cannot detect that a follower
+/// diverged below the leader's log start offset. Regression test: the follower kept its divergent records below that
+/// offset, both when its log ended exactly there and when it was truncated to there.
 #[tokio::test]
-async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
+async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
     let (mut cluster, admin, peers) = setup("diverged-below", &[("min.insync.replicas", "1")]).await;
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
         .await
@@ -157,7 +159,8 @@ async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
     cluster.kill(2).await;
     peers.set_drop_filter(FetchDropFilter::Nothing);
     for (topic, _) in topics {
-        // An active segment is deleted along with its records only if it is at least 1 MiB.
+        // When DeleteRecords covers the whole active segment, the segment is rolled and deleted only if it is at least
+        // 1 MiB.
         let value = vec![0; 600_000];
         for _ in 1..3 {
             let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
@@ -188,9 +191,9 @@ async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
     }
 }
 
-/// The quorum's connection pool uses the controller listener's TLS and SASL settings. If the broker listener had
-/// different ones, every broker appeared dead, and each Metadata response waited a second for the controller to confirm
-/// it.
+/// Regression test: broker liveness probes used the quorum's connection pool, which has the TLS and SASL settings of
+/// the controller listener. If the broker listener had different settings, every broker appeared dead, and each
+/// Metadata response waited one second for the controller to confirm that.
 #[tokio::test]
 async fn liveness_probes_do_not_use_controller_security_settings() {
     let (cluster, _, peers) = setup("signs", &[]).await;
@@ -206,8 +209,8 @@ async fn liveness_probes_do_not_use_controller_security_settings() {
     );
 }
 
-/// Regression test: a heartbeat stuck on a frozen controller caused a healthy broker to lose its session with the next
-/// one.
+/// Regression test: a heartbeat stayed pending on a frozen controller, so a healthy broker's session expired on the
+/// newly elected controller.
 #[tokio::test]
 async fn request_to_frozen_controller_is_retried_on_its_successor() {
     let mut cluster = Cluster::start_with("frozen", 4, 3, &[]);
@@ -231,7 +234,8 @@ async fn request_to_frozen_controller_is_retried_on_its_successor() {
     assert_eq!(frame.decode().expect("the CreateTopics response should decode").topics[0].error_code, 0);
 }
 
-/// Regression test: the broker gave up, so its replicas on a new disk never joined the ISR.
+/// Regression test: the broker did not retry AssignReplicasToDirs after a storage error, so the replicas on its new
+/// disk never joined the ISR.
 #[tokio::test]
 async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
     let mut cluster = Cluster::start_with("told-again", 3, 1, &[]);
@@ -249,7 +253,8 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
         AssignReplicasToDirsResponse { error_code: ErrorCode::KafkaStorageError.code(), ..Default::default() };
     let mut writer = Writer::default();
     error_response.encode(&mut writer, 0).expect("the response should encode");
-    // The replica needs at most two assignments: one marking it lost and one for its new directory.
+    // Fail three requests. The replica needs at most two assignments (one that marks it as lost and one for its new
+    // directory), so the third request must be a retry.
     for is_last in [false, false, true] {
         let responder =
             tokio::time::timeout(crate::TIMEOUT, caught.recv()).await.expect("the request should be retried");

@@ -8,7 +8,8 @@ use protocol::ApiKey;
 use std::io::ErrorKind;
 use tokio::net::TcpStream;
 
-/// franz-go interprets a connection that is accepted and then closed as a TLS mismatch, and fails its buffered records.
+/// A starting broker must refuse connections instead of accepting and then closing them, because franz-go interprets
+/// the latter as a TLS mismatch and fails its buffered records.
 #[tokio::test]
 async fn a_broker_refuses_connections_until_it_has_joined_its_cluster() {
     let mut cluster = Cluster::format("starting", 3, Quorum::Static(3), &[], features_at(MetadataVersion::LATEST));
@@ -29,7 +30,8 @@ async fn a_broker_refuses_connections_until_it_has_joined_its_cluster() {
     }
 }
 
-/// librdkafka logs a line when a broker advertises client telemetry (KIP-714).
+/// The client telemetry APIs (KIP-714) are hidden while there is no subscription, because librdkafka logs a line
+/// whenever a broker advertises them.
 #[tokio::test]
 async fn telemetry_is_advertised_only_while_a_subscription_exists() {
     let cluster = Cluster::start("telemetry", 1);

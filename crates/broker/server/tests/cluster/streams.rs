@@ -1,4 +1,5 @@
-//! Streams applications against a running node. Each record is processed exactly once, whatever fails.
+//! Tests of streams applications against a running node. They check that each record is processed exactly once despite
+//! failures.
 
 use super::nodes::{Cluster, wait_until};
 use crate::{TIMEOUT, client};
@@ -134,7 +135,7 @@ fn expected_counts(times: i64) -> BTreeMap<String, Vec<i64>> {
 }
 
 #[tokio::test]
-async fn exactly_once_across_crashes_and_state_loss() {
+async fn records_are_processed_exactly_once_across_crashes_and_state_loss() {
     tokio::join!(crash_and_lose_state(GroupProtocol::Streams), crash_and_lose_state(GroupProtocol::Classic));
 }
 
@@ -167,7 +168,7 @@ async fn crash_and_lose_state(group_protocol: GroupProtocol) {
 
 /// Regression test: the first result came only after a new group's three-second initial rebalance delay.
 #[tokio::test]
-async fn application_processes_before_its_first_assignment() {
+async fn application_processes_records_before_the_group_assigns_it_tasks() {
     tokio::join!(run_single_instance(GroupProtocol::Streams), run_single_instance(GroupProtocol::Classic));
 }
 
@@ -184,13 +185,13 @@ async fn run_single_instance(group_protocol: GroupProtocol) {
         app.run_until(all).await.expect("the application should stop cleanly");
         assert_eq!(reported, expected_counts(times as i64));
     }
-    // The application has left the group, which never assigned it tasks.
+    // The application processed the records and left the group before the group had assigned it any tasks.
     let group = Admin::new(client).describe_group("words", false).await.expect("the group should exist");
     assert_eq!(group.members, []);
 }
 
 #[tokio::test]
-async fn exactly_once_when_a_second_instance_joins() {
+async fn records_are_processed_exactly_once_when_a_second_instance_joins() {
     tokio::join!(join_second_instance(GroupProtocol::Streams), join_second_instance(GroupProtocol::Classic));
 }
 
@@ -225,7 +226,7 @@ async fn join_second_instance(group_protocol: GroupProtocol) {
 }
 
 #[tokio::test]
-async fn word_count_example_from_the_guide() {
+async fn word_count_example_from_the_guide_counts_each_word() {
     let (cluster, client) = setup("streams-book", "words").await;
     let dir = TempDir::new("streams-state");
     write(&client, 1).await;
@@ -333,7 +334,7 @@ fn look_up_lengths(builder: &StreamsBuilder) {
 }
 
 #[tokio::test]
-async fn global_table_is_restored_once_across_threads_and_restarts() {
+async fn global_table_is_restored_only_once_despite_multiple_threads_and_a_restart() {
     let (cluster, client) = setup("streams-global", "words").await;
     create_topic(&client, "lengths").await;
     let producer =
@@ -417,7 +418,7 @@ async fn group_stays_classic_until_its_classic_members_leave() {
 }
 
 #[tokio::test]
-async fn auto_protocol_falls_back_to_classic_without_streams_groups() {
+async fn auto_protocol_falls_back_to_classic_when_broker_disables_streams_groups() {
     let configs = [("group.initial.rebalance.delay.ms", "0"), ("group.coordinator.rebalance.protocols", "classic")];
     let (cluster, client) = setup_with_configs("streams-none", "counts-of-words", &configs).await;
     let dir = TempDir::new("streams-state");
@@ -482,8 +483,8 @@ async fn pattern_subscription_follows_created_and_deleted_topics() {
         .expect("the application should stop cleanly");
 }
 
-/// All records have the same timestamp. With word length as event time, each "question" closes the window of the short
-/// words.
+/// All records have the same timestamp, but the extractor uses the word's length as the event time. The long word
+/// "question" therefore advances stream time and closes the window that holds the short words.
 #[tokio::test]
 async fn windows_use_the_timestamp_extractor() {
     let (cluster, client) = setup("streams-extractor", "words").await;
@@ -503,7 +504,8 @@ async fn windows_use_the_timestamp_extractor() {
     assert_eq!(handle.metrics().dropped, 4);
 }
 
-/// Each word references the row of its first letter, which for most words is in another task.
+/// Joins each word's count with the count for the word's first letter. For most words, a different task holds the row
+/// for that letter.
 #[tokio::test]
 async fn tables_join_on_a_foreign_key() {
     let (cluster, client) = setup("streams-foreign", "sums").await;
@@ -556,8 +558,8 @@ async fn store_can_be_queried_from_any_instance() {
     first.and(second).expect("both instances should stop cleanly");
 }
 
-/// Two records fail after being forwarded to the aggregation: one in an operator, and one because its result is too
-/// large.
+/// Two records fail after they have already been forwarded to the aggregation: one causes a panic in an operator, and
+/// the other produces an output record that is too large. Neither may affect the aggregate.
 #[tokio::test]
 async fn failed_records_are_dead_lettered_without_side_effects() {
     let (cluster, client) = setup("streams-failed", "counts-of-words").await;
@@ -612,8 +614,8 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
     assert_eq!(total_lengths, ["panic", "large"]);
 }
 
-/// An aborted transaction moves the read position past the committed offset. Purging up to the position made the next
-/// start fail with OFFSET_OUT_OF_RANGE.
+/// Aborted records move the consumer's position past its committed offset. Regression test: the application purged the
+/// repartition topic up to that position, so its next start failed with OFFSET_OUT_OF_RANGE.
 #[tokio::test]
 async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
     let (cluster, client) = setup("streams-purge", "counts-of-words").await;
@@ -627,7 +629,7 @@ async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
         let topic =
             topics.topics.keys().find(|name| name.ends_with("-repartition")).expect("a repartition topic should exist");
         let producer = super::transactions::producer(&client).await;
-        // Each round wakes the application, which then purges.
+        // Each aborted transaction wakes the application, which then purges the repartition topic.
         for _ in 0..20 {
             producer.begin_transaction().expect("no transaction should be open");
             for partition in 0..PARTITIONS {

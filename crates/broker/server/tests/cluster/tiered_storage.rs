@@ -89,7 +89,7 @@ fn list_objects(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn i16_locally_deleted_records_are_read_from_tiered_storage() {
+async fn locally_deleted_records_are_read_from_tiered_storage() {
     let store = TempDir::new("tiers");
     let mut cluster = Cluster::start_with("tiered", 1, 1, &configs(&store));
     cluster.wait_ready().await;
@@ -106,7 +106,8 @@ async fn i16_locally_deleted_records_are_read_from_tiered_storage() {
     for at in [0, 1_234, 5_999] {
         assert_eq!(offset(&first, FIRST_TIMESTAMP_MS + at).await, at);
     }
-    // In this case Kafka 4.4 reports an offset that it cannot serve: the middle of a remote-only segment.
+    // Delete up to the middle of a segment that exists only in tiered storage. In this situation Kafka 4.4 reports an
+    // offset that it cannot serve.
     let low_watermark = Admin::new(first.clone()).delete_records("t", 0, 1_500).await;
     assert_eq!(low_watermark.expect("the records should be deleted"), 1_500);
     // Right after a restart, the node has not loaded any remote log metadata.
@@ -132,8 +133,8 @@ async fn a_topic_with_page_cache_durability_is_tiered() {
     assert!(consume(&client, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
 }
 
-/// The log start offset used to move past every record whose remote segment was not listed, and retention then
-/// deleted those segments.
+/// Regression test: when the metadata of remote segments was missing, the log start offset advanced past all of their
+/// records, and retention then deleted those segments.
 #[tokio::test]
 async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
     let store = TempDir::new("tiers-missing");
@@ -151,10 +152,10 @@ async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
     assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 0);
 }
 
-/// Apache Kafka 4.4 deletes all remote segments in this case, because their epochs are older than those of the empty
-/// log.
+/// A partition that loses its local log continues at the offset after its last remote segment (R46). Apache Kafka 4.4
+/// deletes all remote segments instead, because their leader epochs are older than that of the new, empty log.
 #[tokio::test]
-async fn r46_lost_log_resumes_after_its_remote_segments() {
+async fn partition_that_lost_its_local_log_resumes_after_its_last_remote_segment() {
     let store = TempDir::new("tiers-lost");
     let mut cluster = Cluster::start_with("tiered-lost", 1, 1, &configs(&store));
     cluster.wait_ready().await;
@@ -172,7 +173,8 @@ async fn r46_lost_log_resumes_after_its_remote_segments() {
     assert!(consume(&second, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
 }
 
-/// The new replica fetches only the leader's local log, and serves the rest from tiered storage once it leads.
+/// A new replica fetches only the records in the leader's local log. Once it becomes the leader, it serves older
+/// records from tiered storage.
 #[tokio::test]
 async fn new_replica_starts_after_the_tiered_offsets() {
     let store = TempDir::new("tiers-replica");
@@ -234,7 +236,7 @@ async fn read_committed_skips_aborted_records_in_tiered_storage() {
 }
 
 #[tokio::test]
-async fn retention_and_disabling_tiering_delete_all_remote_objects() {
+async fn remote_segments_are_deleted_by_size_retention_or_when_tiering_is_disabled() {
     let store = TempDir::new("tiers-retention");
     let cluster = Cluster::start_with("tiered-retention", 1, 1, &configs(&store));
     cluster.wait_ready().await;
@@ -247,7 +249,7 @@ async fn retention_and_disabling_tiering_delete_all_remote_objects() {
         let topic = ConfigResource::Topic("t".to_owned());
         Admin::new(client.clone()).alter_configs(&topic, &changes).await.expect("the config should be changed");
     };
-    // The limit covers local and remote data together, so some of both remains.
+    // `retention.bytes` limits the combined size of local and remote data. This value keeps some of each.
     set(&[("retention.bytes", "3500000")]).await;
     wait_until("the log start offset has advanced", async || offset(&client, EARLIEST_TIMESTAMP).await >= 2_048).await;
     wait_until("three segments are left", async || list_objects(&store).len() <= 9).await;
@@ -332,8 +334,8 @@ impl DiskWrapper for BlockingMkdirDisk {
     }
 }
 
-/// A node serves a topic's first partitions before its published metadata includes the topic. A partition that looked
-/// up its restore source in that metadata found none and started empty.
+/// A node starts serving a new topic's first partitions before its published metadata includes the topic. Regression
+/// test: such a partition looked up its restore source in the published metadata, found none, and started empty.
 #[tokio::test]
 async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let store = TempDir::new("tiers-early");
@@ -355,7 +357,8 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let admin = Admin::new(client.clone());
     let origin = format!("{}@9", admin.describe_topic("t").await.expect("the topic should exist").id);
     admin.delete_topic("t").await.expect("the topic should be deleted");
-    // Partitions are opened in groups of 512, so the first is served while the last is blocked.
+    // Partitions are opened in groups of 512. With 513 partitions, partition 0 is already being served while the
+    // creation of partition 512 is blocked.
     let (replicas, origin) =
         ((0..=512).map(|index| (index, vec![1])).collect(), [("thalweg.remote.log.restore.source", &*origin)]);
     assert!(!cluster.has_file(1, "t-0", "snapshot"), "the old partition directory should be gone");

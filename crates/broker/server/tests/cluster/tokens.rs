@@ -64,14 +64,16 @@ fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecur
 
 /// S36: a token authenticates as its owner on every node until it expires, cannot create other tokens, and is useless
 /// without its secret.
+/// Covers attack S36 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
+async fn delegation_token_authenticates_on_every_node_until_it_expires() {
     let cluster = Cluster::start_with("tokens", 3, 3, SASL_CONFIGS);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap();
     let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let alice = Client::connect(&bootstrap, alice).await.expect("alice should authenticate");
-    // Two of the three nodes must forward the request with alice's principal.
+    // Create a token through each node. The two nodes that are not the active controller must forward the request with
+    // alice's principal.
     let mut tokens = Vec::new();
     for node in 1..=3 {
         let token = create(&alice, node).await;
@@ -119,7 +121,7 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
 
 /// As in Kafka 4.4.0, a token-authenticated session expires with the token, even with `connections.max.reauth.ms=0`.
 #[tokio::test]
-async fn kafka_4_4_0_session_expires_with_its_token() {
+async fn token_authenticated_session_expires_with_the_token() {
     let cluster = Cluster::start_with("token-ends", 1, 1, SASL_CONFIGS);
     cluster.wait_ready().await;
     let alice = client_options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
@@ -205,10 +207,12 @@ async fn owners(client: &Client, owner_filter: Option<&'static str>) -> String {
     owners.into_iter().collect::<Vec<_>>().join(",")
 }
 
-/// S38: covers the token rows of the recorded Apache Kafka 4.4.0 responses under each ACL
-/// (`tests/differential/authorization/kafka-4.4.0.tsv`). The other rows are tested there, without authentication.
+/// Checks that delegation token requests need the same ACLs as in Apache Kafka 4.4.0 (S38). Covers the token rows of
+/// `tests/differential/authorization/kafka-4.4.0.tsv`. The differential tests cover the other rows, which need no
+/// authentication.
+/// Covers attack S38 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
+async fn token_create_and_describe_require_same_acls_as_kafka() {
     use ErrorCode::{DelegationTokenAuthorizationFailed as Denied, None as Allowed};
     use ResourceType::{DelegationToken as Token, User};
     let configs = [
@@ -262,7 +266,7 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
     }
 }
 
-/// Any user can create tokens, and every node keeps them in memory.
+/// Token size must be limited, because any user can create tokens and every node keeps them in memory.
 #[tokio::test]
 async fn the_size_of_a_token_is_limited() {
     let cluster = Cluster::start_with("token-size", 1, 1, SASL_CONFIGS);

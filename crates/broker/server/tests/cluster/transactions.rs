@@ -48,7 +48,7 @@ async fn committed(client: &Client, partition: i32, count: usize) -> Vec<u32> {
 
 /// Whichever node dies, each transaction is visible in all of its partitions or in none.
 #[tokio::test]
-async fn i13_transactions_stay_atomic_when_any_node_dies() {
+async fn transactions_stay_atomic_when_any_node_dies() {
     let mut cluster = Cluster::start("transactions", 3);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
@@ -98,9 +98,10 @@ async fn new_producer_with_same_transactional_id_fences_the_old_one() {
     assert_eq!(committed(&client, 0, 1).await, [2]);
 }
 
-/// Number of node kills. The crash test rig does more, with real processes.
+/// The number of times the test kills a node. The separate crash tests perform more kills, on real processes.
 const KILL_COUNT: u32 = 4;
-/// Number of transactions between kills, and the transaction at which the node is restarted.
+/// A node is killed every `TXNS_BETWEEN_KILLS` transactions, and restarted `RESTART_AT_TXN` transactions after the
+/// kill.
 const TXNS_BETWEEN_KILLS: u32 = 10;
 const RESTART_AT_TXN: u32 = 6;
 

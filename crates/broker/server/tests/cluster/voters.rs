@@ -30,7 +30,7 @@ async fn wait_for_committed_voters(admin: &Admin, description: &str, are_expecte
 }
 
 #[tokio::test]
-async fn controllers_join_a_single_voter_and_survive_its_removal() {
+async fn quorum_grown_from_one_voter_keeps_working_after_that_voter_is_removed() {
     let (mut cluster, client, producer) = setup(Cluster::with_quorum("join", 3, Quorum::Dynamic, &[]), 1).await;
     let admin = Admin::new(client.clone());
     produce(&producer, "t", 0..10).await;
@@ -72,7 +72,8 @@ async fn controllers_join_a_single_voter_and_survive_its_removal() {
     assert_eq!(consume(&client, "t", 30).await, (0..30).collect::<Vec<_>>());
 }
 
-/// The other voter commits the record, and must fetch from a leader that is no longer in the voter set.
+/// In a quorum of two, the leader removes itself. To commit that change, the remaining voter must keep fetching from
+/// the leader, even though the leader is no longer a voter.
 #[tokio::test]
 async fn removed_leader_commits_its_removal_before_resigning() {
     let cluster = Cluster::with_quorum("leader-leaves", 2, Quorum::Dynamic, &[]);
@@ -88,7 +89,8 @@ async fn removed_leader_commits_its_removal_before_resigning() {
     .await;
 }
 
-/// The voters of a static quorum report their details to the leader, so that it can write the voters record.
+/// To upgrade a static quorum, the leader must write a voters record. It can do so because each voter reports its own
+/// details to the leader.
 #[tokio::test]
 async fn static_quorum_upgrades_to_dynamic() {
     let (mut cluster, client, producer) = setup(Cluster::start("dynamic", 3), 1).await;
@@ -128,7 +130,7 @@ async fn static_quorum_upgrades_to_dynamic() {
 
 /// The node's `controller.quorum.voters` still lists the two removed voters, which must not be treated as new ones.
 #[tokio::test]
-async fn last_voter_of_upgraded_quorum_starts_with_old_config() {
+async fn last_voter_of_upgraded_quorum_restarts_with_outdated_static_voters_config() {
     let mut cluster = Cluster::start("last-voter", 3);
     cluster.wait_ready().await;
     let admin = Admin::new(client(&cluster).await);
@@ -143,9 +145,10 @@ async fn last_voter_of_upgraded_quorum_starts_with_old_config() {
     assert_eq!(ids(&quorum(&admin).await.voters), [before.leader_id]);
 }
 
-/// KIP-1186: no operator adds or removes the voters.
+/// With auto-join (KIP-1186), controllers update the voter set themselves, without an operator adding or removing
+/// voters.
 #[tokio::test]
-async fn controllers_auto_join_and_rejoin_with_a_new_disk() {
+async fn controller_with_replaced_disk_auto_joins_the_quorum_again() {
     let configs = [("controller.quorum.auto.join.enable", "true")];
     let mut cluster = Cluster::with_quorum("auto", 3, Quorum::Dynamic, &configs);
     cluster.wait_ready().await;
@@ -170,7 +173,8 @@ async fn controllers_auto_join_and_rejoin_with_a_new_disk() {
         .await;
 }
 
-/// Apache Kafka 4.4.0 lets the controller rejoin immediately (KAFKA-19850).
+/// A controller that was removed from the voter set stays an observer, even with auto-join enabled. Apache Kafka 4.4.0
+/// lets it rejoin immediately (KAFKA-19850).
 #[tokio::test]
 async fn removed_controller_does_not_auto_join_again() {
     let configs = [("controller.quorum.auto.join.enable", "true")];
@@ -184,7 +188,8 @@ async fn removed_controller_does_not_auto_join_again() {
     cluster.stop(3).await;
     cluster.start_node(3);
     cluster.wait_ready().await;
-    // A controller requests to join as soon as it has caught up, which is before it has these topics.
+    // Give node 3 a chance to auto-join. It would request to join as soon as it had caught up, so once it has these new
+    // topics, any such request would already have been sent.
     for topic in ["first", "second"] {
         create_topic(admin.client(), topic, 1).await;
         wait_until("node 3 has the topic", async || cluster.has(3, &format!("{topic}-0"))).await;

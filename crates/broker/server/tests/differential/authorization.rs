@@ -36,7 +36,8 @@ pub(crate) const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authoriz
 /// A line of the recorded authorization table.
 #[derive(Clone)]
 struct TableRow {
-    /// The API, version and request name. In a few cases the version selects a different request.
+    /// Identifies the request to build: the API, a version and the request name. For a few APIs, the request that is
+    /// built depends on this version.
     request_key: (String, i16, String),
     /// The version to send.
     version: i16,
@@ -64,8 +65,9 @@ fn parse_table(table: &str) -> Vec<TableRow> {
     table.lines().skip(1).flat_map(of_line).collect()
 }
 
-/// Merges both tables, skipping lines of the second that the first covers. Requests of the second table are built like
-/// the first table's nearest version.
+/// Merges `kafka-4.4.0.tsv` and `every-version.tsv`, skipping rows of the latter whose request and version the former
+/// already covers. Each remaining row of `every-version.tsv` builds its request like the `kafka-4.4.0.tsv` row with the
+/// nearest version.
 fn table() -> Vec<TableRow> {
     let first = parse_table(include_str!("authorization/kafka-4.4.0.tsv"));
     let mut tested: BTreeMap<(&str, &str), BTreeSet<i16>> = BTreeMap::new();
@@ -89,7 +91,8 @@ fn table() -> Vec<TableRow> {
 /// One of the client's ACLs: `TYPE:OPERATION`, optionally preceded by `deny` and followed by `any` or `prefixed`.
 type AclSpec = String;
 
-/// Expands a line's ACL sets: `A:X + B:Y|Z any; C:V` yields three. `None` means a super user.
+/// Expands the ACL column of a table row into the ACL sets that it stands for. For example, `A:X + B:Y|Z any; C:V`
+/// yields three sets. A `None` entry stands for a super user.
 fn expand_acl_sets(acls: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
     let expand = |part: &str| -> Vec<AclSpec> {
         let (start, operations) = part.rsplit_once(':').expect("the ACL should have a resource type and operations");
@@ -118,7 +121,7 @@ fn expand_acl_sets(acls: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
     acls.split("; ").flat_map(one).collect()
 }
 
-/// Applies `any` to all allow ACLs of a set if one of them has it.
+/// If one of the allow ACLs in `set` has the suffix `any`, adds that suffix to every allow ACL in `set`.
 fn propagate_any(set: BTreeSet<AclSpec>) -> BTreeSet<AclSpec> {
     let is_any = |right: &AclSpec| right.ends_with(" any");
     if !set.iter().any(|right| !right.starts_with("deny ") && is_any(right)) {
@@ -224,8 +227,9 @@ pub(crate) fn bootstrap_acls() -> Vec<controller::VersionedRecord> {
     ResourceType::ALL.iter().map(|kind| (MetadataRecord::from(right(kind)), 0)).collect()
 }
 
+/// Covers attack S38 of `docs/internals/attacks.md`.
 #[test]
-fn s38_every_api_matches_kafka_under_every_acl() {
+fn every_api_matches_kafka_under_every_acl() {
     let node =
         ThalwegTestNode::start_with("rights", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (mut admin, mut client) =

@@ -23,8 +23,8 @@ const RECORDED_APIS: &[i16] = &[
     46, 47, 55, 57, 60, 61, 64, 68, 69, 74, 75,
 ];
 
-/// Formats an ApiVersions response, keeping only the recorded APIs and the metadata and quorum features. The rest of
-/// Kafka's list covers what this node does not implement yet.
+/// Formats an ApiVersions response, keeping only `RECORDED_APIS` and the metadata and quorum features. Kafka's other
+/// entries are dropped because they describe what Thalweg does not implement yet.
 fn versions_line(version: i16, frame: &[u8]) -> String {
     let mut response = body::<ApiVersionsRequest<'_>>(version, frame);
     response.api_keys.retain(|row| RECORDED_APIS.contains(&row.api_key));
@@ -126,7 +126,8 @@ pub(crate) fn metadata(script: &mut Script) {
             ..metadata_request(vec![topic_by_name(format!("auto-v{v}"))])
         };
         script.step("auto-create", v, &request);
-        // The first response may be a transient error, so wait before sending the request again.
+        // The response to an auto-creating request may be a transient error. Create another topic to give the broker
+        // time, then send the request again.
         script.topic(&format!("between-v{v}"), 1, &[]);
         script.step("auto-created", v, &request);
     }

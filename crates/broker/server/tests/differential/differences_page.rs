@@ -72,7 +72,7 @@ fn first_difference(current: &str, expected: &str) -> Option<String> {
     None
 }
 
-/// Negative control: a stale page is detected, whatever has changed.
+/// Negative control: checks that each kind of change is detected as making the differences page stale.
 #[test]
 fn stale_differences_page_is_detected() {
     let lines = |lines: &[(&str, i16, &str)]| -> Lines {

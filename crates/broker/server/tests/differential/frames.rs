@@ -11,7 +11,8 @@ use protocol::ApiKey;
 use protocol::frame::decode_response_header;
 use protocol::wire::Reader;
 
-/// The size of a small request. The length is odd so that no decoding consumes it exactly.
+/// The size of the malformed request bodies, about that of a small request. The length is odd so that no decoder
+/// consumes the body exactly.
 const BODY_BYTES: usize = 61;
 
 /// Sends bodies that a broker cannot decode, or that decode to a request it must reject.
@@ -54,7 +55,8 @@ fn zero_body_variants(key: ApiKey, version: i16) -> Vec<(&'static str, Vec<u8>)>
     vec![("cut", truncated), ("zeroes", zeroes), ("trailing-byte", trailing)]
 }
 
-/// APIs whose first version already has more than one non-nullable field.
+/// APIs for which no all-zero request body can be built, because even their first version has more than one
+/// non-nullable field.
 const APIS_WITHOUT_ZERO_BODY: [ApiKey; 4] = [
     ApiKey::ConsumerGroupHeartbeat,
     ApiKey::DescribeTopicPartitions,
@@ -62,8 +64,9 @@ const APIS_WITHOUT_ZERO_BODY: [ApiKey; 4] = [
     ApiKey::StreamsGroupTopologyDescriptionUpdate,
 ];
 
-/// Builds an all-zero body. If this version's arrays are non-nullable, transcodes from an older version. Failing that,
-/// sets up to three consecutive lengths to mean empty arrays.
+/// Builds a request body in which every field is zero, null or empty. If all-zero bytes are invalid in this version
+/// because its arrays are non-nullable, transcodes the body from an older version. If that fails too, sets up to three
+/// consecutive bytes to 1, which encodes an empty compact array.
 fn zero_body(key: ApiKey, version: i16) -> Option<Vec<u8>> {
     let codec = codec(key, "Request");
     let older = (codec.min_version..=version).rev();
@@ -76,8 +79,11 @@ fn zero_body(key: ApiKey, version: i16) -> Option<Vec<u8>> {
     zeroes.next().or_else(|| (1..=3).find_map(|count| (0..BODY_BYTES).find_map(|at| with_lengths(at, count))))
 }
 
-/// Returns whether a frame is skipped. After `acks=0` without records Kafka stops serving the connection, and some
-/// requests list everything, which varies between runs (sizes, and groups with a late member).
+/// Returns whether to skip a malformed request because Kafka's response to it cannot be compared. There are two main
+/// cases:
+/// - Kafka stops serving the connection after a Produce with `acks=0` and no records.
+/// - Some bodies decode to a request that lists everything, and the result varies between runs (for example, log sizes,
+///   or groups that still have a member).
 fn is_skipped(key: ApiKey, version: i16, label: &str) -> bool {
     match key {
         ApiKey::Produce => ["zeroes", "trailing-byte"].contains(&label),

@@ -127,8 +127,8 @@ fn rejected_join_steps(script: &mut Script) {
     });
 }
 
-/// Runs a member's lifecycle: join, sync, commit, invalid requests, and leave. The other APIs use version `v` or their
-/// highest version below it.
+/// Runs a group member's lifecycle: join, sync, commit, invalid requests, and leave. JoinGroup uses version `v`. Every
+/// other API uses `v` or its own highest version, whichever is lower.
 fn member_lifecycle_steps(script: &mut Script, v: i16) {
     let group = format!("life-v{v}");
     let mut member = String::new();
@@ -176,7 +176,8 @@ fn sync_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
         }],
         ..SyncGroupRequest::default()
     };
-    // Label by group, because later lifecycles at a capped version would otherwise repeat the same step.
+    // Include the group name in the label. Otherwise, once `v` exceeds an API's highest version, several lifecycles
+    // would record the same label and version.
     let label = |name: &str| format!("{name}.{group}");
     script.step(&label("unknown-group"), v, &SyncGroupRequest { group_id: "absent".into(), ..sync(1, member) });
     script.step(&label("empty-group"), v, &SyncGroupRequest { group_id: "".into(), ..sync(1, member) });

@@ -38,8 +38,9 @@ fn start_secured_node(name: &str) -> (ThalwegTestNode, Script, ReconnectingConne
 }
 
 /// S24: a client that may read a topic but claims to be a replica gets no data. Only brokers may fetch as replicas.
+/// Covers attack S24 of `docs/internals/attacks.md`.
 #[test]
-fn s24_non_broker_cannot_fetch_as_replica() {
+fn non_broker_cannot_fetch_as_replica() {
     let (_node, mut admin, mut client) = start_secured_node("s24");
     admin.topic("own", 1, &[]);
     let mut as_replica = |replica_id: i32| {
@@ -55,10 +56,11 @@ fn s24_non_broker_cannot_fetch_as_replica() {
     );
 }
 
-/// S25: producer IDs and epochs are small, guessable numbers. They are useless without permission on the transactional
-/// ID that they belong to.
+/// Producer IDs and epochs are small numbers that an attacker can guess. A guessed ID must be useless without
+/// permission on the transactional ID that it belongs to (S25).
+/// Covers attack S25 of `docs/internals/attacks.md`.
 #[test]
-fn s25_guessing_a_producer_id_does_not_hijack_it() {
+fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
     let (_node, mut admin, mut client) = start_secured_node("s25");
     admin.topic("own", 1, &[]);
     let (victims, attacker_producer) = (init_producer(&mut admin, "other"), init_producer(&mut admin, "own"));
@@ -76,7 +78,8 @@ fn s25_guessing_a_producer_id_does_not_hijack_it() {
     assert_eq!(end("other", victims), TXN_ID_AUTHORIZATION_FAILED);
     assert_eq!(end("own", victims), INVALID_PRODUCER_ID_MAPPING);
     assert_eq!(end("own", (attacker_producer.0, attacker_producer.1 + 1)), PRODUCER_FENCED);
-    // Produce with the victim's producer ID, under the attacker's transactional ID and under the victim's.
+    // Produce with the victim's producer ID twice: once with the victim's transactional ID and once with the
+    // attacker's.
     let mut write = |id: &'static str| {
         let options = BatchOptions {
             producer_id: ProducerId(victims.0),
@@ -101,10 +104,10 @@ fn s25_guessing_a_producer_id_does_not_hijack_it() {
     assert_ne!(write("own"), 0);
 }
 
-/// In Kafka 4.4.0, a user who may describe only some of a group's topics sees those with no sign of the others.
-/// Thalweg's response says how many are hidden.
+/// If a user may describe only some of a group's topics, Kafka 4.4.0 returns those topics and gives no sign that more
+/// exist. Thalweg's response also reports how many topics are hidden.
 #[test]
-fn kafka_4_4_0_omits_unauthorized_group_topics_silently() {
+fn group_report_counts_topics_hidden_from_unauthorized_user() {
     let (_node, mut admin, mut client) = start_secured_node("half-a-group");
     let topics = ["own", "other", "third"].map(|name| {
         admin.topic(name, 1, &[]);
@@ -136,10 +139,10 @@ fn kafka_4_4_0_omits_unauthorized_group_topics_silently() {
     );
 }
 
-/// In Kafka 4.4.0, an application that may not create its internal topics still joins, and only the heartbeat status
-/// reports the problem. Thalweg's status names the topics.
+/// In Kafka 4.4.0, a streams application that is not authorized to create its internal topics still joins the group,
+/// and only the heartbeat status reports the problem. Thalweg does the same, and its status also names the topics.
 #[test]
-fn kafka_4_4_0_missing_create_acl_is_reported_in_heartbeat_status() {
+fn missing_create_acl_is_reported_in_streams_heartbeat_status() {
     let (_node, mut admin, mut client) = start_secured_node("no-internal-topics");
     admin.topic("own", 1, &[]);
     replace_acls(&mut admin, &acl_set(&["GROUP:READ", "TOPIC:DESCRIBE"]));

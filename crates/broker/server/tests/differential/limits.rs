@@ -51,8 +51,9 @@ fn acl_set(entries: &[&str]) -> BTreeSet<String> {
     entries.iter().map(ToString::to_string).collect()
 }
 
+/// Covers attack S41 of `docs/internals/attacks.md`.
 #[test]
-fn s41_deleting_an_acl_leaves_the_others_intact() {
+fn deleting_one_acl_leaves_other_acls_intact() {
     let mut node =
         ThalwegTestNode::start_with("s41", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (mut admin, mut client) =
@@ -82,7 +83,7 @@ fn s41_deleting_an_acl_leaves_the_others_intact() {
         permission_type: 1,
         ..DescribeAclsRequest::default()
     };
-    // READ on each of the client's own topics.
+    // The remaining ACLs are the five that allow READ on the client's own topics.
     assert_eq!(admin.query(3, &everything, |response| response.resources.len()), 5);
 }
 
@@ -107,7 +108,8 @@ fn envelope(principal: &str) -> EnvelopeRequest<'static> {
     }
 }
 
-/// Returns the error code of the enveloped CreateTopics request, or `Err` with that of the envelope itself.
+/// Sends a CreateTopics request inside an Envelope request. Returns `Ok` with the CreateTopics error code, or `Err`
+/// with the error code of the Envelope if the Envelope was rejected.
 fn envelope_error_code(wire: &mut ReconnectingConnection, principal: &str) -> Result<i16, i16> {
     send_and_map(wire, 0, &envelope(principal), |response| {
         let inner = response.response_data.ok_or(response.error_code)?;
@@ -122,8 +124,9 @@ fn envelope_error_code(wire: &mut ReconnectingConnection, principal: &str) -> Re
     })
 }
 
+/// Covers attack S43 of `docs/internals/attacks.md`.
 #[test]
-fn s43_envelope_needs_cluster_action_and_uses_client_acls() {
+fn envelope_needs_cluster_action_and_is_authorized_as_the_original_client() {
     let node = ThalwegTestNode::start_with("s43", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let mut admin = Script::new(&node.address());
     let controller = controller(&mut admin);
@@ -157,8 +160,9 @@ fn controller(admin: &mut Script) -> String {
 }
 
 /// S44: inter-node requests are accepted only from nodes, and only on their own listener.
+/// Covers attack S44 of `docs/internals/attacks.md`.
 #[test]
-fn s44_clients_cannot_send_inter_node_requests() {
+fn clients_cannot_send_inter_node_requests() {
     let node = ThalwegTestNode::start_with("s44", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let mut admin = Script::new(&node.address());
     replace_acls(&mut admin, &acl_set(&["CLUSTER:ALTER", "CLUSTER:DESCRIBE", "TOPIC:ALL any"]));
@@ -185,10 +189,12 @@ fn s44_clients_cannot_send_inter_node_requests() {
     assert!(matches!(client.send_and_receive(2, &VoteRequest::default()), RequestOutcome::Closed));
 }
 
-/// S39: a user who may not describe a topic cannot tell whether it exists. A lookup by ID is denied as in Kafka: IDs
-/// cannot be guessed, and the name is not revealed.
+/// A user who is not authorized to describe a topic cannot tell from its name whether it exists (S39). A lookup by
+/// topic ID does fail with a distinct error, as in Kafka. That is safe because IDs cannot be guessed and the response
+/// does not reveal the name.
+/// Covers attack S39 of `docs/internals/attacks.md`.
 #[test]
-fn s39_unauthorized_topic_looks_like_a_missing_one() {
+fn unauthorized_topic_looks_like_a_missing_topic() {
     let node = ThalwegTestNode::start_with("s39", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let (mut admin, mut client) =
         (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
@@ -209,7 +215,7 @@ fn s39_unauthorized_topic_looks_like_a_missing_one() {
 /// As in Kafka 4.4.0: with WRITE allowed and DESCRIBE denied, a client cannot get the topic's metadata, so it cannot
 /// produce, and the topic is not listed.
 #[test]
-fn kafka_4_4_0_denied_describe_hides_a_writable_topic() {
+fn denying_describe_hides_a_topic_even_if_write_is_allowed() {
     let node = ThalwegTestNode::start_with(
         "blind-writer",
         &[("authorizer.class.name", STANDARD_AUTHORIZER)],
@@ -239,10 +245,11 @@ fn limit(admin: &mut Script, name: &'static str, value: f64) {
     assert_eq!(admin.query(1, &request, |response| response.entries[0].error_code), 0);
 }
 
-/// As in Kafka 4.4.0: with `producer_byte_rate=1000`, a 100,000-byte request gets an immediate response with a throttle
-/// time of 90 s. In Thalweg a consumer's first batch always gets through, whereas Kafka can withhold one forever.
+/// As in Kafka 4.4.0, with `producer_byte_rate=1000`, a 100,000-byte request gets an immediate response with a throttle
+/// time of 90 s. Unlike Kafka, which can withhold a batch from a throttled consumer forever, Thalweg always returns the
+/// consumer's first batch.
 #[test]
-fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
+fn request_over_byte_rate_quota_is_served_with_a_throttle_time() {
     let node = ThalwegTestNode::start("throttled");
     let mut admin = Script::new(&node.address());
     admin.topic("t", 1, &[]);
@@ -254,7 +261,7 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
         PartitionProduceData { records: Records::Bytes(records.clone().into()), ..PartitionProduceData::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    // One second per thousand bytes, minus the ten-second rate window.
+    // The expected throttle time in milliseconds: one second per 1,000 bytes, minus the ten-second rate window.
     let owed = |bytes: usize| i32::try_from(bytes).expect("few") - 10_000;
     let (mut producer, mut consumer) =
         (ReconnectingConnection::new(&node.address()), ReconnectingConnection::new(&node.address()));
@@ -286,7 +293,7 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
 /// As in Kafka 4.4.0: with `controller_mutation_rate=1`, creating 100 partitions succeeds, and the next creation is
 /// throttled.
 #[test]
-fn kafka_4_4_0_mutation_of_any_size_is_allowed_while_quota_remains() {
+fn controller_mutation_of_any_size_is_allowed_while_quota_remains() {
     let node = ThalwegTestNode::start("mutations");
     let mut admin = Script::new(&node.address());
     limit(&mut admin, "controller_mutation_rate", 1.0);
@@ -305,10 +312,11 @@ fn kafka_4_4_0_mutation_of_any_size_is_allowed_while_quota_remains() {
     assert!(wait > 0);
 }
 
-/// As in Kafka 4.4.0, each topic in a request is charged separately. Given one topic with 100 partitions and two with
-/// one, the first is created and the others are throttled. Validate-only requests are throttled too.
+/// As in Kafka 4.4.0, each topic in a request is charged to the controller mutation quota separately. If a request
+/// creates a topic with 100 partitions followed by two topics with one partition each, the first topic is created and
+/// the other two are throttled. Validate-only requests are throttled too.
 #[test]
-fn kafka_4_4_0_mutation_quota_is_charged_per_topic() {
+fn controller_mutation_quota_is_charged_per_topic() {
     let node = ThalwegTestNode::start("prices");
     let mut admin = Script::new(&node.address());
     limit(&mut admin, "controller_mutation_rate", 1.0);

@@ -124,7 +124,8 @@ fn run_script(address: &str) -> Script {
     groups::txn_and_share_coordinator_steps(&mut script);
     transactions::transactions(&mut script);
     telemetry::telemetry(&mut script);
-    // Run last, because these steps create a topic that Kafka would then list.
+    // Run the share group steps last, because they create a topic that would appear in Kafka's responses to any later
+    // steps.
     share_groups::share_group_steps(&mut script);
     script
 }
@@ -162,8 +163,8 @@ fn every_api_and_version_responds_as_kafka_does() {
     differences_page::check(&kafka, &ours, &we_serve);
 }
 
-/// Compares two live brokers and writes the differences page. Needs an idle machine, because a late response also
-/// fails.
+/// Compares a running Thalweg node with a running Kafka broker and writes the differences page. Run it on an idle
+/// machine, because a response that arrives late also fails the comparison.
 fn compare_live_brokers(page: &str) {
     let address = |name: &str| std::env::var(name).expect("the variable should hold the address of a fresh broker");
     let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
@@ -194,8 +195,8 @@ fn assert_compatible(kafka: &BrokerResponses, ours: &BrokerResponses) {
     assert!(too_soon.is_empty(), "these responses are immediate, but Kafka delays them: {too_soon:?}");
 }
 
-/// Returns whether our line equals Kafka's except for an error message where Kafka returns only a code. Such messages
-/// help anyone reading a client's log.
+/// Returns whether Thalweg's response differs from Kafka's only by including an error message where Kafka returns just
+/// an error code. That difference is allowed because the message helps anyone reading a client's log.
 fn only_adds_error_message(theirs: &str, ours: &str) -> bool {
     let same = |(theirs, ours): (&str, &str)| {
         let wordless = ["error_message=null", "error_message=\"\""];
@@ -205,8 +206,8 @@ fn only_adds_error_message(theirs: &str, ours: &str) -> bool {
     theirs.len() == ours.len() && theirs.into_iter().zip(ours).all(same)
 }
 
-/// Supported APIs whose Kafka responses are not recorded yet. `tests/recovery/log_dir_moves.rs` tests this one with two
-/// log directories.
+/// Supported APIs for which Kafka's responses have not been recorded yet. AlterReplicaLogDirs is tested in
+/// `tests/recovery/log_dir_moves.rs` instead, with two log directories.
 const UNRECORDED_APIS: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs];
 
 #[test]
@@ -228,7 +229,7 @@ fn every_version_of_every_api_has_steps() {
 struct ResponseComparison {
     /// Unexpected differences.
     unexpected: Vec<String>,
-    /// Indexes of the expected differences that occurred.
+    /// The indexes in `EXPECTED_DIFFERENCES` of the differences that actually occurred.
     matched_reasons: BTreeSet<usize>,
     /// Our responses for the expected differences.
     expected: BTreeMap<(String, i16), String>,

@@ -31,7 +31,8 @@ impl Clock for FixedDateClock {
 
 /// A running node. Its directory is deleted on drop.
 pub(crate) struct ThalwegTestNode {
-    /// Dropped first, because it writes to the directory until it stops.
+    /// The running node. It is dropped before its directory is deleted, because it writes to that directory until it
+    /// stops.
     node: Option<Node>,
     dir: TempDir,
     clock: Arc<dyn Clock>,
@@ -60,7 +61,8 @@ impl ThalwegTestNode {
 
     fn run(&mut self) {
         let mut properties = properties(&self.dir);
-        // Otherwise the lag history topic would exist or not depending on the time of day.
+        // Disable lag history. If it were enabled, whether its topic exists (and appears in responses) would depend on
+        // the time of day.
         properties.set("thalweg.group.lag.history", "false");
         self.settings.iter().for_each(|(name, value)| properties.set(*name, *value));
         let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");

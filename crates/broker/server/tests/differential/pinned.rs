@@ -1,5 +1,8 @@
-//! `thalweg.txt` pins this node's responses where they intentionally differ from Kafka's. A reason in `differences.rs`
-//! covers a step label; this module checks, per version, that the difference is still the intended one.
+//! Checks Thalweg's responses that intentionally differ from Kafka's against the copies saved ("pinned") in
+//! `thalweg.txt`.
+//!
+//! An entry in `differences.rs` allows any difference for a step label. This module checks, for each version, that the
+//! actual difference is still the intended one.
 
 use crate::report::Lines;
 use crate::script::{format_transcript, parse};
@@ -20,7 +23,8 @@ pub(crate) fn renew(actual: &Lines) {
         .expect("the pinned responses should be written");
 }
 
-/// Fails if a differing response does not match the pinned one, or if a pinned response no longer differs.
+/// Checks the responses that differ from Kafka's against those saved in `thalweg.txt`. Fails if a response has changed,
+/// or if a saved response no longer differs from Kafka's.
 pub(crate) fn check(actual: &Lines) {
     let pinned = parse(&std::fs::read_to_string(path()).expect("the pinned responses should be readable"));
     let changed = changed_responses(&pinned, actual);
@@ -41,9 +45,10 @@ fn changed_responses(pinned: &Lines, actual: &Lines) -> Vec<String> {
     formatted.collect()
 }
 
-/// Negative control: a reason covers neither a different response nor a version that now matches Kafka.
+/// Negative control: the check must fail if a response that differs from Kafka's changes, or if one of its versions
+/// starts to match Kafka.
 #[test]
-fn reason_covers_only_the_pinned_response() {
+fn expected_difference_allows_only_the_response_saved_for_it() {
     let lines = |lines: &[(&str, i16, &str)]| -> Lines {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };

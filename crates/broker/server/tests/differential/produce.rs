@@ -45,8 +45,8 @@ fn produce_step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
     }
 }
 
-/// Sends records that Kafka accepts and this node rejects. They go to a separate topic so that offsets elsewhere stay
-/// equal.
+/// Sends records that Kafka accepts but Thalweg rejects. They go to a separate topic, so that the two brokers keep
+/// identical offsets in the topics that other steps use.
 fn stricter_than_kafka_step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
     for v in VERSIONS {
         let request = request(script, v, &format!("odd-v{v}"), vec![(0, Some(bytes()))]);
@@ -162,7 +162,7 @@ fn topic_partition_steps(script: &mut Script) {
 }
 
 fn malformed_batch_steps(script: &mut Script) {
-    // Kafka 4.4.0 fails on null records and stops serving the connection, so one version is enough.
+    // Test null records in only one version, because Kafka 4.4.0 fails on them and stops serving the connection.
     let req = request(script, 9, "p-v9", vec![(0, None)]);
     script.step("null", 9, &req);
     produce_step(script, "empty", &Vec::new);
@@ -268,7 +268,7 @@ fn topic_config_steps(script: &mut Script) {
 }
 
 fn sequence_number_steps(script: &mut Script) {
-    // Producer IDs are not validated: one that no broker allocated is accepted from its first batch.
+    // Brokers do not check that a producer ID was ever allocated, so the first batch with this made-up ID is accepted.
     produce_step(script, "sequence-first", &|| idempotent(7_000, 0, 0, 2));
     produce_step(script, "sequence-next", &|| idempotent(7_000, 0, 2, 3));
     produce_step(script, "sequence-repeated", &|| idempotent(7_000, 0, 2, 3));
@@ -319,7 +319,8 @@ pub(crate) fn init_producer_id(script: &mut Script) {
         producer_epoch,
         ..InitProducerIdRequest::default()
     };
-    // A broker obtains producer IDs in blocks, and returns an error until it has the first.
+    // A broker obtains producer IDs in blocks, and InitProducerId fails until the first block has arrived. Retry until
+    // it succeeds.
     while script.query(4, &req(None, -1, -1), |response| response.error_code) != 0 {}
     script.step_all_versions("idempotent", |_| req(None, -1, -1));
     script.step_all_versions("empty-transactional-id", |_| req(Some(""), -1, -1));

@@ -119,7 +119,7 @@ pub(crate) fn fetch_steps(script: &mut Script) {
             script.step(&format!("replica-{replica_id}"), v, &request);
         }
     }
-    // The last version with topic names, and the newest with topic IDs.
+    // Test v12, the last Fetch version that uses topic names, and the newest version, which uses topic IDs.
     for v in [12, *FETCH.end()] {
         fetch_wait_steps(script, v);
     }
@@ -189,7 +189,8 @@ fn limits(script: &mut Script, v: i16) {
     script.step_with("max-wait-negative", v, &request, records);
 }
 
-/// Tests response timing. A fetch that must return immediately has a wait time longer than the script's timeout.
+/// Tests when Fetch responses are sent. Fetches that must return immediately use a maximum wait longer than the
+/// script's timeout, so the step fails if the broker waits.
 fn fetch_wait_steps(script: &mut Script, v: i16) {
     const SHORT_WAIT_MS: i32 = 400;
     const INFINITE_WAIT_MS: i32 = i32::MAX;

@@ -137,7 +137,7 @@ fn format_ranges(versions: &[i16]) -> String {
 }
 
 #[test]
-fn page_distinguishes_equal_different_and_unsupported() {
+fn differences_page_marks_each_version_as_equal_different_or_unsupported() {
     let lines = |lines: &[(&str, i16, &str)]| -> Lines {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };

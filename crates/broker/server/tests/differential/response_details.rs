@@ -1,8 +1,9 @@
-//! Compares what the transcript omits: response timing and error message text.
+//! Compares two things that the main transcript omits: response timing and the text of error messages.
 //!
-//! `kafka-4.4.0-heard.txt` holds Kafka's results and must be recorded on an idle machine. A response that Kafka delays
-//! must be delayed here too; a busy machine can only make ours later. Differing messages are listed on the differences
-//! page, so changing one makes that page stale.
+//! `kafka-4.4.0-heard.txt` holds Kafka's results and must be recorded on an idle machine. If Kafka delays a response,
+//! Thalweg must delay it too. This check is reliable on a busy machine, because load can only make Thalweg's response
+//! later. Error messages that differ from Kafka's are listed on the differences page, so changing a message makes that
+//! page stale.
 
 use crate::canonicalize::{Value, parse_debug, without_version};
 use crate::differences::FASTER_THAN_KAFKA;
@@ -78,7 +79,7 @@ pub(crate) fn parse_recording(text: &str) -> DetailsByStep {
     parse(text).into_iter().map(|(step, line)| (step, details(line))).collect()
 }
 
-/// Returns the steps that `slow` delayed and `quick` responded to immediately.
+/// Returns the steps whose response was delayed in the `slow` results but immediate in the `quick` results.
 pub(crate) fn steps_delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &DetailsByStep) -> BTreeSet<&'a str> {
     let is_quick = |step| quick.get(step).is_some_and(|details| details.latency < IMMEDIATE_THRESHOLD);
     let steps = slow.iter().filter(|(step, details)| details.latency > DELAYED_THRESHOLD && is_quick(step));
@@ -112,7 +113,8 @@ pub(crate) fn page(kafka: &DetailsByStep, ours: &DetailsByStep) -> String {
     out
 }
 
-/// Negative control.
+/// Negative control: checks that the comparison detects both a response that arrives too early and a changed error
+/// message.
 #[test]
 fn early_response_or_changed_error_message_is_detected() {
     let details = |text: &str, millis: u64| {

@@ -43,7 +43,8 @@ pub(crate) fn share_group_steps(script: &mut Script) {
     script.topic(TOPIC, 1, INFINITE_RETENTION);
     // Offsets 0-11, three per batch.
     (0..4).for_each(|_| append(script, TOPIC, 0, plain_batch(3)));
-    // Set these first, because a coordinator learns of group configs with a short delay.
+    // Set the group configs well before the groups are used, because the coordinator sees config changes only after a
+    // short delay.
     (1..=2).for_each(|v| set_offset_reset(script, &format!("shares-v{v}"), Some("earliest")));
     rejected_join_steps(script);
     (1..=2).for_each(|v| member_lifecycle_steps(script, v));

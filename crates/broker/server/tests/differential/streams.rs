@@ -22,7 +22,8 @@ const MEMBER: &str = "a-member-of-its-own";
 const GROUP_RESOURCE: i8 = 32;
 
 pub(crate) fn streams_groups(script: &mut Script) {
-    // Set these first, because a coordinator learns of group configs with a short delay.
+    // Set the group configs well before the groups are used, because the coordinator sees config changes only after a
+    // short delay.
     for v in 0..=1 {
         ["streams", "streams-lacks", "streams-makes"]
             .iter()
@@ -150,7 +151,8 @@ fn member_lifecycle_steps(script: &mut Script, v: i16) {
     script.step(&format!("streams-v{v}-empty"), 2, &deletes());
 }
 
-/// The heartbeat status reports why an application cannot run. Internal topics are created afterward.
+/// Joins with topologies whose source topics or internal topics are missing. The heartbeat status must report why the
+/// application cannot run. The broker creates missing internal topics only after it has responded.
 fn missing_topic_steps(script: &mut Script, v: i16) {
     let group = format!("streams-lacks-v{v}");
     script.step("source-missing", v, &entry(&group, vec![subtopology_reading("no-such-topic")]));

@@ -165,7 +165,8 @@ fn delete_states(states: Vec<(Option<String>, Uuid)>) -> DeleteTopicsRequest<'st
 }
 
 pub(crate) fn delete_topics(script: &mut Script) {
-    // Version 6 names topics in a different field, which older versions cannot encode.
+    // Starting with version 6, DeleteTopics carries topic names in a different field, which older versions cannot
+    // encode.
     let by_name = |v: i16, names: Vec<String>| {
         if v >= 6 {
             delete_states(names.into_iter().map(|name| (Some(name), Uuid::ZERO)).collect())

@@ -74,17 +74,17 @@ const STRING_VALUES: &[&str] = &[
 
 pub(crate) fn values(script: &mut Script) {
     script.topic("valued", 1, &[]);
-    // Kafka has no configs with the `thalweg.` prefix.
+    // Skip configs with the `thalweg.` prefix, because Kafka does not have them.
     let is_kafkas = |row: &&Row| !row.name.starts_with("thalweg.");
     for row in topic_rows().iter().filter(is_kafkas) {
         try_values(script, "topic", TOPIC, "valued", row);
     }
-    // Kafka has no such config.
+    // Skip `share.key.order.enable`, because Kafka does not have that config.
     for row in group_rows().iter().filter(|row| row.name != "share.key.order.enable") {
         try_values(script, "group", GROUP, "valued", row);
     }
-    // Security-related configs are rejected here whatever the value. The other dynamic configs are validated as in
-    // Kafka.
+    // Skip the unsupported security-related configs, because Thalweg rejects them whatever their value. All other
+    // dynamic configs are validated as in Kafka.
     let dynamic = |row: &&Row| row.update == Update::ClusterWide && row.support != ConfigSupport::UnsafeToIgnore;
     for row in node_rows().iter().filter(dynamic).filter(is_kafkas) {
         try_values(script, "broker", BROKER, "", row);

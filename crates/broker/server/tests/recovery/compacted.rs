@@ -47,7 +47,8 @@ async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
     }
 }
 
-/// A gap in a new topic's log is corruption, however far an older topic of the same name was compacted.
+/// Compaction can explain a gap in a log only if that same topic was compacted. The cleaner checkpoint of a deleted
+/// topic with the same name must not hide corruption in the new topic.
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_cleaner_checkpoint() {
     let disk = disk_with_empty_segment();

@@ -17,7 +17,7 @@ impl SteppedNodeFixture {
         assert_eq!(self.send(8, &request, |response| response.topics[0].partitions[0].error_code), 0);
     }
 
-    /// Returns group `g`'s committed offset for that partition, or -1 if there is none.
+    /// Returns group `g`'s committed offset for the first partition of topic `t`, or -1 if there is none.
     fn committed_offset(&mut self) -> i64 {
         let topic = OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
         let request = OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };

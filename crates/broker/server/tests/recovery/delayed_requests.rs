@@ -1,4 +1,5 @@
-//! Requests that wait: for a sync, when they need records acknowledged with `acks=1`, or for data.
+//! Tests of requests that the broker delays: requests that need records which were acknowledged with `acks=1` but are
+//! not synced yet, and fetches that wait for new data.
 
 use super::{SteppedNodeFixture, format};
 use network::Reply;
@@ -101,8 +102,8 @@ async fn fetch_with_no_wait_returns_records_acked_with_acks_1() {
     assert!(bytes > 0, "the fetch should return the acknowledged record");
 }
 
-/// Regression test: clients fetch again as soon as they get a response, so they fetched a deleted topic thousands of
-/// times a second.
+/// Regression test: a deleted topic made a fetch return immediately. Clients fetch again as soon as they get a
+/// response, so they sent thousands of fetches per second.
 #[tokio::test]
 async fn deleted_topic_does_not_end_fetch_wait_early() {
     let mut fixture = start_with_acked_record();
@@ -128,8 +129,8 @@ async fn fetch_session_reports_deleted_topic_once_and_then_waits() {
     assert!(session_id != 0 && fixture.stays_pending(11, &again));
 }
 
-/// Regression test: bytes counted only once they were on disk. During a slow sync, a client with many requests in
-/// flight wrote 1.4 times its quota.
+/// Regression test: produced bytes counted against the quota only once they were on disk. During a slow sync, a client
+/// with many requests in flight could therefore write 1.4 times its quota.
 #[tokio::test]
 async fn records_count_against_quota_while_awaiting_sync() {
     let mut fixture = start_with_acked_record();
@@ -150,8 +151,9 @@ async fn records_count_against_quota_while_awaiting_sync() {
     assert!((40_000..41_000).contains(&wait_ms), "{wait_ms}");
 }
 
-/// Regression test: the response had a group coordinator error code. On such a code, a Kafka 4.4.0 transaction
-/// coordinator never resends the marker, so the transaction never ends (seen during a migration with kills).
+/// Regression test: WriteTxnMarkers responded with a group coordinator error code. A Kafka 4.4.0 transaction
+/// coordinator that receives such a code never resends the marker, so the transaction never ends. This was observed
+/// when nodes were killed during a migration.
 #[tokio::test]
 async fn marker_for_unloaded_offsets_partition_gets_retriable_error() {
     let (name, partition_indexes) = ("__consumer_offsets".into(), vec![0]);

@@ -113,7 +113,7 @@ fn is_readable(file: &dyn SendFile) -> bool {
 }
 
 #[tokio::test]
-async fn deleted_topic_is_removed_after_delay_despite_readers() {
+async fn deleted_topic_files_are_removed_after_delete_delay_even_while_being_read() {
     let disk = FileTrackingDisk::new();
     let mut fixture = start_with_segments(&disk);
     let slow = fetch(&mut fixture, 0);
@@ -131,7 +131,7 @@ async fn deleted_topic_is_removed_after_delay_despite_readers() {
 }
 
 #[tokio::test]
-async fn deleted_records_are_removed_after_the_delay() {
+async fn segments_of_deleted_records_are_removed_after_file_delete_delay() {
     let disk = FileTrackingDisk::new();
     let mut fixture = start_with_segments(&disk);
     let (end, open) = (fixture.offset_ranges("t")[0].1, disk.open_file_count("t-0"));
@@ -146,10 +146,10 @@ async fn deleted_records_are_removed_after_the_delay() {
     assert_eq!(send(&mut fixture, -1, -1, 0), (0, end));
 }
 
-/// When a full disk makes the node reject producers and advise deletion, the space must be freed without the usual
-/// delay.
+/// When the disk is full, the node rejects producers and advises deleting data. Deleted files must then be removed
+/// without waiting for `file.delete.delay.ms`.
 #[tokio::test]
-async fn full_disk_removes_unread_deleted_files_immediately() {
+async fn deleted_files_without_readers_are_removed_immediately_when_disk_is_full() {
     let disk = FileTrackingDisk::new();
     let mut fixture = start_with_segments(&disk);
     let slow = fetch(&mut fixture, 0);
@@ -167,7 +167,8 @@ async fn full_disk_removes_unread_deleted_files_immediately() {
     assert_eq!((disk.pending_deletions("t-0"), disk.open_file_count("t-0")), (0, 0));
 }
 
-/// Kafka expires a producer by its records' timestamps at the next cleanup, so the retry is appended again.
+/// A retried batch must be deduplicated even if its timestamps are old. Kafka expires producer state based on record
+/// timestamps, so after its next cleanup it would append the retry a second time.
 #[tokio::test]
 async fn retry_with_old_timestamps_is_deduplicated_after_housekeeping() {
     let disk = FileTrackingDisk::new();

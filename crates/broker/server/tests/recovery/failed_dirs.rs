@@ -106,7 +106,8 @@ impl LogDirFault {
     }
 }
 
-/// Simulates a disk unmounted under the node. Anything written to the mount point would be hidden by the next mount.
+/// Simulates a disk that is unmounted while the node is running. The node must not recreate the log directory, because
+/// mounting the disk again would hide anything written to the mount point.
 #[tokio::test]
 async fn vanished_log_dir_goes_offline_and_is_not_recreated() {
     let disk = FaultyMemDisk::new(1);
@@ -123,7 +124,7 @@ async fn vanished_log_dir_goes_offline_and_is_not_recreated() {
 }
 
 #[tokio::test]
-async fn log_dir_failing_at_startup_is_offline_and_others_are_served() {
+async fn log_dir_that_fails_at_startup_goes_offline_without_affecting_other_log_dirs() {
     for (damage, clean) in LogDirFault::ALL.into_iter().flat_map(|damage| [(damage, false), (damage, true)]) {
         if damage == LogDirFault::WriteAheadUnreadable && clean {
             continue;
@@ -223,7 +224,7 @@ async fn node_does_not_start_without_its_metadata_dir() {
 }
 
 #[test]
-fn unformatted_foreign_or_locked_log_dir_prevents_startup() {
+fn startup_fails_if_a_log_dir_is_unformatted_locked_or_belongs_to_another_node() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &DIRS);
     let store = |cluster_id: &str, node_id: i32| {

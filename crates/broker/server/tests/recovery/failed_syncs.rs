@@ -1,6 +1,6 @@
-//! After a sync fails, no other sync may count as making the lost bytes durable, whether it uses another descriptor,
-//! another kind of sync or another thread. The disk behaves like Linux: it reports an error once and then treats the
-//! affected pages as written.
+//! Checks that after a sync fails, the node never treats the affected bytes as durable because a later sync succeeded.
+//! This applies whether the later sync uses another file descriptor, another kind of sync or another thread. The test
+//! disk behaves like Linux: it reports an error once and then treats the affected pages as written.
 
 use super::{DEADLINE, ManualClock, SteppedNodeFixture, config, environment, format};
 use network::Reply;
@@ -33,8 +33,9 @@ fn log_end_after_power_loss(disk: &FaultyMemDisk) -> Option<i64> {
 }
 
 #[tokio::test]
-async fn wal_only_records_survive_a_failed_commit_during_a_flush() {
-    // With and without a flush before the write-ahead log's space is reclaimed.
+async fn records_only_in_write_ahead_log_survive_a_failed_commit_during_a_flush() {
+    // Run with a long and a short flush interval, to test both with and without a flush before space in the write-ahead
+    // log is reclaimed.
     for flush_interval in ["60000000", "5000"] {
         for seed in 0..20 {
             let disk = FaultyMemDisk::new(seed);
@@ -234,7 +235,8 @@ fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
     slow_disk.wait_for(Flush::Blocked);
     let stopped = std::thread::scope(|scope| {
         let stopping = scope.spawn(|| node.shutdown());
-        // If the committer exited before the flusher, nothing would report a failed flush.
+        // The committer must stay alive until the flusher has finished. Otherwise no thread would be left to report a
+        // failed flush.
         let outlives = is_thread_alive_after("committer-0", Duration::from_secs(2));
         slow_disk.set(Flush::Failing);
         (outlives, stopping.join().expect("the shutdown thread should not panic"))

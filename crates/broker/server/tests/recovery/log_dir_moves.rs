@@ -83,7 +83,7 @@ async fn replica_moves_between_log_dirs_during_writes() {
         (fixture.offset_ranges("t"), partition_dirs(&disk)),
         (vec![(2, written + 1)], vec![format!("{to}/t-0")])
     );
-    // The replica stays there after a crash.
+    // The replica stays in its new log directory after a crash.
     assert_eq!(request_move(&mut fixture, to), 0);
     drop(fixture);
     let disk = disk.crash();
@@ -115,7 +115,8 @@ fn lose_power_at(at: u64) -> bool {
             return false;
         }
         let codes = fixture.produce("t", 1, -1);
-        // Records acknowledged after the power loss do not count.
+        // Stop if the power was lost during this round. The last produce is not counted, because it may have been
+        // acknowledged after the simulated power loss.
         if let Some(left) = disk.take_crashed_disk() {
             break left;
         }
@@ -129,7 +130,8 @@ fn lose_power_at(at: u64) -> bool {
         }
     };
     drop(fixture);
-    // With the original seed, the later topic would get the same ID as the first.
+    // Restart with a different seed. With the original seed, the topic recreated below would get the same ID as the
+    // first topic.
     let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(left.clone()), &DIRS, 77);
     let ends = fixture.offset_ranges("t");
     let is_intact = matches!(ends[..], [(2, end)] if end >= confirmed);
@@ -158,10 +160,10 @@ async fn power_loss_at_any_point_of_a_move_loses_nothing() {
     assert!(crash_points > 50, "a move should take more than {crash_points} disk operations");
 }
 
-/// Regression test: the future replica has no batch from such a producer, and its snapshots did not include the
-/// producer.
+/// Checks invariant I12. Regression test: if all records of a producer had been deleted, the future replica copied no
+/// batch from that producer, so its producer snapshots omitted the producer.
 #[tokio::test]
-async fn i12_crash_after_move_keeps_producers_with_deleted_records() {
+async fn state_of_producers_whose_records_were_deleted_survives_crash_after_replica_move() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &DIRS);
     let mut fixture = start(&disk);
@@ -206,9 +208,10 @@ fn assigned(fixture: &SteppedNodeFixture) -> Uuid {
         .directory_of(NodeId(1))
 }
 
-/// While the metadata names the new log directory, the controller considers a failure of the old one harmless.
+/// Once the metadata assigns the replica to the new log directory, the controller ignores a failure of the old one. The
+/// assignment must therefore change only after the copy is complete, and must be reverted if the move then fails.
 #[tokio::test]
-async fn assignment_changes_only_after_copy_and_reverts_on_failure() {
+async fn log_dir_assignment_points_to_move_target_only_while_the_copy_is_complete() {
     let disk = FaultyMemDisk::new(1);
     let mut fixture = start_with_many_segments(&disk);
     assert_eq!(request_move(&mut fixture, "/d1"), 0);

@@ -82,7 +82,8 @@ fn start_with_four_partitions(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<
     (fixture, in_second)
 }
 
-/// An in-flight request to another node may hold a reference to this node slightly longer than its threads run.
+/// An in-flight request to another node may keep a reference to this node after its threads have stopped. That
+/// reference must not keep the log directories locked.
 #[tokio::test]
 async fn stopped_node_releases_log_dirs_while_still_referenced() {
     let disk = FaultyMemDisk::new(1);
@@ -106,7 +107,7 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
         drop(fixture);
         let mut disk = disk.crash();
         let expected: Vec<i16> = in_second.iter().map(|second| if *second { STORAGE_ERROR } else { 0 }).collect();
-        // On the second start without the directory, only the metadata refers to it.
+        // Start twice without `/d2`. By the second start, only the cluster metadata still refers to that directory.
         for _ in 0..2 {
             let mut fixture = start_seeded(&disk, &["/d1"], 6);
             assert_eq!(
@@ -184,7 +185,7 @@ impl DiskWrapper for FailingRenameDisk {
 }
 
 #[tokio::test]
-async fn same_named_directories_are_resolved_by_topic_id() {
+async fn same_named_partition_directories_in_two_log_dirs_are_resolved_by_topic_id() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let failing_disk = Arc::new(FailingRenameDisk { inner: disk.clone(), fail_renames: AtomicBool::new(true) });
@@ -230,7 +231,7 @@ async fn duplicate_partition_directories_fail_startup_without_changes() {
 }
 
 #[tokio::test]
-async fn manually_moved_partition_is_found_and_metadata_is_updated() {
+async fn metadata_is_updated_when_a_partition_is_moved_manually_to_another_log_dir() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, in_second) = start_with_four_partitions(&disk);
     fixture.wait(2_000);
@@ -249,7 +250,7 @@ async fn manually_moved_partition_is_found_and_metadata_is_updated() {
 }
 
 #[tokio::test]
-async fn reformatted_log_dir_does_not_recreate_its_partitions() {
+async fn partitions_of_a_reformatted_log_dir_stay_offline_instead_of_being_recreated() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, in_second) = start_with_four_partitions(&disk);
     fixture.wait(2_000);
@@ -332,7 +333,7 @@ async fn failed_partition_creation_takes_log_dir_offline() {
 }
 
 #[tokio::test]
-async fn uncreated_partition_is_created_when_its_log_dir_returns() {
+async fn partition_whose_creation_failed_is_created_when_its_log_dir_returns() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
@@ -359,9 +360,10 @@ async fn uncreated_partition_is_created_when_its_log_dir_returns() {
     }
 }
 
-/// Found by the simulator: a clean shutdown bumps each partition's leader epoch, which was mistaken for a move.
+/// Regression test, found by the simulator: a clean shutdown bumps each partition's leader epoch. The node mistook that
+/// bump for a move, so a partition whose directory had not been created yet was treated as lost.
 #[tokio::test]
-async fn uncreated_partition_is_not_lost_after_a_leader_epoch_bump() {
+async fn partition_without_a_directory_is_not_marked_lost_after_a_leader_epoch_bump() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = start(&disk, &["/d1", "/d2"]);
@@ -381,10 +383,10 @@ async fn uncreated_partition_is_not_lost_after_a_leader_epoch_bump() {
     assert_eq!(fixture.produce("t", 2, -1), [0; 2]);
 }
 
-/// Found by the simulator: the partitions were assigned to no log directory, so a start without one directory marked
-/// them lost.
+/// Regression test, found by the simulator: partitions created while all log directories were offline were not assigned
+/// to any of them. A later start with one log directory missing then marked those partitions as lost.
 #[tokio::test]
-async fn partition_created_while_all_log_dirs_are_offline_waits_for_one() {
+async fn partition_created_while_all_log_dirs_are_offline_works_once_they_return() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);

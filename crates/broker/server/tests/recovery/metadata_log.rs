@@ -89,7 +89,8 @@ async fn size_retention_deletes_data_covered_by_newer_snapshots() {
     let disk = disk_with_all_topics(&few_bytes);
     let (segments, snapshots, bytes) = retained_files(&disk);
     assert!(segments[0] > 0 && segments[0] <= snapshots[0], "{snapshots:?} of {segments:?}");
-    // Records written after the last snapshot are counted only with the next one.
+    // Allow more than the 20,000-byte limit, because size retention does not count records written after the last
+    // snapshot until the next snapshot is taken.
     assert!(bytes < 25_000, "{bytes} bytes: {segments:?} and {snapshots:?}");
     assert_all_topics(&disk, &few_bytes);
 }

@@ -61,7 +61,7 @@ fn poll_response(reply: Reply) -> (i16, i64) {
 }
 
 #[tokio::test]
-async fn buffered_batch_is_written_before_ack_even_if_none_follows() {
+async fn buffered_batch_is_written_before_ack_even_if_the_next_request_never_arrives() {
     let disk = FaultyMemDisk::new(1);
     let mut fixture = setup(&disk);
     let batch_bytes = segment_bytes(&disk);
@@ -75,7 +75,8 @@ async fn buffered_batch_is_written_before_ack_even_if_none_follows() {
 #[tokio::test]
 async fn failed_shared_write_acknowledges_none_of_its_batches() {
     for fault in [DiskFault::Write, DiskFault::ShortWrite] {
-        // The write is triggered by the last append, or else by the first response.
+        // The shared write is triggered by the last append if no further request follows it. Otherwise it is triggered
+        // by polling the first response. Test both cases.
         for is_last_followed in [false, true] {
             let disk = FaultyMemDisk::new(1);
             let mut fixture = setup(&disk);

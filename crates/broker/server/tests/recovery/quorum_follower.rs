@@ -25,7 +25,7 @@ use types::{LeaderEpoch, Offset, Timestamp};
 
 const LEADER: i32 = 2;
 
-/// A scripted leader for the newest epoch in its log.
+/// A scripted metadata quorum leader. It acts as the leader of the newest epoch in its log.
 #[derive(Debug, Default)]
 struct Leader {
     log: Mutex<Vec<u8>>,
@@ -208,8 +208,8 @@ fn formatted_disk() -> FaultyMemDisk {
     disk
 }
 
-/// Apache Kafka controllers unfence a broker that heartbeats after being fenced for shutdown. Its process was then gone
-/// before its session expired.
+/// An Apache Kafka controller unfences a broker that sends another heartbeat after being fenced for shutdown. The
+/// broker's process would then exit, but the broker would stay unfenced until its session expired.
 #[tokio::test]
 async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
     let (disk, leader, clock) = (formatted_disk(), Arc::new(Leader::default()), Arc::new(ManualClock::default()));
@@ -234,9 +234,11 @@ async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
     assert_eq!(heartbeats.last(), Some(&true));
 }
 
-/// A voter that has lost the epochs of its last records is told to truncate them or, as leader, makes others truncate.
+/// A voter must remember the leader epochs of the records that it fetched after a truncation. If it lost them, the
+/// leader would tell it to truncate those records. If it became the leader itself, it would make the other voters
+/// truncate them.
 #[tokio::test]
-async fn voter_keeps_epochs_of_records_fetched_after_truncation() {
+async fn voter_remembers_leader_epochs_of_records_fetched_after_truncation() {
     let disk = formatted_disk();
     let (leader, clock) = (Arc::new(Leader::default()), Arc::new(ManualClock::default()));
     leader.write(&[(1, 0, 4), (1, 4, 9)], 4);
@@ -254,7 +256,8 @@ async fn voter_keeps_epochs_of_records_fetched_after_truncation() {
     assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 12), 3, "the last record should have epoch 3");
 }
 
-/// A leader that writes its own records after resigning treats them as fetched, and applies them twice.
+/// A leader must write its deferred records before it resigns. If it wrote them afterward, it would treat them as
+/// records fetched from another leader and apply them twice.
 #[tokio::test]
 async fn leader_writes_deferred_records_before_resigning() {
     let clock = Arc::new(ManualClock::default());
@@ -266,7 +269,8 @@ async fn leader_writes_deferred_records_before_resigning() {
     });
     assert!(is_elected);
     let before = node.quorum().log_end;
-    // The heartbeat thread registers the broker. Only the quorum thread would write that record.
+    // The heartbeat step registers the broker, but the registration record is not written yet, because only the quorum
+    // thread writes it.
     node.run_housekeeping();
     assert_eq!(node.quorum().log_end, before);
     node.resign();

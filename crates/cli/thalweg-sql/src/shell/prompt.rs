@@ -160,7 +160,7 @@ impl CompletionWords {
     /// Returns the start of the word before the cursor and its completions, in the letter case the user typed.
     fn completions(&self, text: &str) -> (usize, Vec<String>) {
         let start = text.rfind(|c: char| !c.is_alphanumeric() && c != '_').map_or(0, |at| at + 1);
-        // The matched character may be longer than one byte.
+        // The separator before the word may be a multi-byte character, so advance to the next character boundary.
         let start = (start..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
         let prefix = &text[start..];
         if prefix.is_empty() {

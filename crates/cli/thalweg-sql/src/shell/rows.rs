@@ -102,7 +102,8 @@ fn output_error(error: io::Error) -> Error {
     }
 }
 
-/// Converts the error of a query that writes to [`Rows`].
+/// Converts an error from a query that writes to [`Rows`] into a command failure. A disconnected output is treated as a
+/// broken pipe.
 pub(super) fn to_failure(error: Error) -> Failure {
     if matches!(error, Error::Disconnected) { Failure::BrokenPipe } else { error.into() }
 }

@@ -60,7 +60,7 @@ const HEALTH_HINT: &str = "`thalweg cluster health` lists every unhealthy partit
 const KEY_SEPARATOR_HINT: &str = "`thalweg produce TOPIC --key-separator :` splits a line into key and value";
 const ACL_HINT: &str = "`thalweg acl` manages permissions, and `thalweg quota` manages quotas";
 
-/// Entries of top-level subcommand, mistaken argument and hint.
+/// Hints for common argument mistakes, as (top-level subcommand, mistaken argument, hint).
 pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
     ("", "-C", "`thalweg consume TOPIC` reads records"),
     ("", "-P", "`thalweg produce TOPIC` sends each input line as a record"),

@@ -32,7 +32,7 @@ fn equivalent_arguments_are_translated() {
         ("thalweg consume --topic rides --from-beginning", "thalweg consume rides --from earliest"),
         ("thalweg produce out.txt --topic rides", "thalweg produce rides out.txt"),
         ("thalweg group describe --group billing", "thalweg group describe billing"),
-        // The command's own options are unchanged.
+        // An option is not translated if the command really has an option with that name.
         ("thalweg config get --topic rides", "thalweg config get --topic rides"),
         ("thalweg consume rides --group billing", "thalweg consume rides --group billing"),
         ("thalweg group reset-offsets g --topic t", "thalweg group reset-offsets g --topic t"),
@@ -46,7 +46,7 @@ fn equivalent_arguments_are_translated() {
 }
 
 #[test]
-fn aliases_from_other_tools_are_accepted() {
+fn subcommand_and_option_aliases_from_other_kafka_tools_are_accepted() {
     for line in [
         "thalweg topic ls -o json",
         "thalweg topic rm rides",
@@ -94,9 +94,10 @@ fn known_mistakes_produce_a_hint() {
     );
 }
 
-/// Every mistake in the table is rejected, and every suggested command exists.
+/// Checks that the CLI rejects every mistake listed in `ARGUMENT_HINTS`, and that every command suggested by a hint
+/// exists.
 #[test]
-fn hint_table_matches_the_cli() {
+fn argument_hints_describe_real_mistakes_and_suggest_existing_commands() {
     for (command, mistake, right) in ARGUMENT_HINTS {
         let line = format!("thalweg {command} {mistake}").replace("  ", " ");
         let is_invalid = |line: &str| Args::try_parse_from(split_args(line)).is_err();
@@ -116,7 +117,7 @@ fn hint_table_matches_the_cli() {
     }
 }
 
-/// Splits a line like a shell, as far as the examples require.
+/// Splits a command line into words as a shell would. Supports only the shell syntax that the examples use.
 fn shell_words(line: &str) -> Vec<OsString> {
     let (mut words, mut is_quoted, mut word) = (Vec::new(), false, String::new());
     for c in line.chars() {
@@ -139,14 +140,14 @@ fn check_command(line: &str) {
     }
 }
 
-/// Returns the guide's page about Kafka's tools.
+/// Returns the text of the user guide page that maps Kafka's tools to `thalweg` commands.
 fn page() -> String {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/book/from-kafka-tools.md");
     std::fs::read_to_string(path).expect("the page should exist")
 }
 
 #[test]
-fn commands_in_kafka_tools_page_parse() {
+fn every_command_on_the_kafka_tools_guide_page_parses() {
     let page = page();
     let quoted: Vec<&str> = page.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).collect();
     let ours = quoted.iter().filter(|command| command.starts_with("thalweg ") && !command.contains("--help"));

@@ -14,8 +14,9 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Parses a `server` command line without building the other subcommands, which would take a sixth of the node's
-    /// startup time. Returns `None` for any other command, a help request or invalid arguments.
+    /// Parses a `thalweg server` command line without building clap's definitions of the other subcommands, because
+    /// building them would take a sixth of the node's startup time. Returns `None` for any other command, a help
+    /// request or invalid arguments.
     pub(crate) fn parse_server_args(words: &[OsString]) -> Option<Args> {
         let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "server"))?;
         let matches = Server::augment_args(clap::Command::new("server")).try_get_matches_from(words).ok()?;

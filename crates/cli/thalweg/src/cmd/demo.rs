@@ -1,5 +1,7 @@
-//! `thalweg demo`: produces and verifies a million ride events of a surge-pricing service while a node is killed, then
-//! demonstrates a consumer group rebalance and transactional money transfers. The report fits on one screen.
+//! `thalweg demo`: an end-to-end demonstration whose report fits on one screen.
+//!
+//! It produces and verifies a million ride events for a surge pricing service, and kills a node along the way. It then
+//! demonstrates a consumer group rebalance and transactional money transfers.
 
 mod accounts;
 mod group;
@@ -151,7 +153,7 @@ fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
 fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
     let executable = cli_common::sql::executable_path()?;
     let data = DemoDataDir::new(command.data.as_deref())?;
-    // The node's directory must contain only topic data.
+    // Keep the streams state outside the node's log directory, which must contain only topic data.
     let (topics, state) = (data.path.join("node"), data.path.join("streams"));
     let node = match command.bootstrap {
         Some(_) => None,
@@ -262,8 +264,9 @@ struct DemoDataDir {
 }
 
 impl DemoDataDir {
-    /// Uses the given directory, or creates one in the system's temporary directory. An existing temporary directory is
-    /// never reused: it belongs to a killed demo or another user, so it must not be written to or removed.
+    /// Uses the `explicit` directory if one is given, and otherwise creates a new directory in the system's temporary
+    /// directory. A temporary directory that already exists is never reused or removed, because it belongs to another
+    /// user or to a demo that was killed.
     fn new(explicit: Option<&Path>) -> Result<DemoDataDir, Failure> {
         if let Some(path) = explicit {
             return Ok(DemoDataDir { path: path.to_owned(), is_temporary: false });

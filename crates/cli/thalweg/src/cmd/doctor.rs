@@ -30,9 +30,9 @@ pub(crate) struct DoctorArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FindingSeverity {
-    /// Something does not work.
+    /// A problem that already prevents something from working.
     Error,
-    /// Something may fail later, or may not behave as the user expects.
+    /// A problem that may cause a failure later, or behavior that the user does not expect.
     Warning,
 }
 
@@ -93,7 +93,8 @@ async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failu
     Ok(findings)
 }
 
-/// Checks for clock skew. The active controller reports its current time as its own last fetch timestamp.
+/// Checks for clock skew between this machine and the active controller. The controller's time comes from
+/// DescribeQuorum, in which the quorum leader reports the current time as its own last fetch timestamp.
 async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
     let sent_ms = now_ms();
     let quorum = admin.describe_quorum().await?;
@@ -179,7 +180,7 @@ mod tests {
     use super::{clock_skew_ms, nearly_full_disk_finding};
 
     #[test]
-    fn remote_time_within_round_trip_is_not_skew() {
+    fn remote_time_between_request_and_response_counts_as_zero_clock_skew() {
         assert_eq!(
             (clock_skew_ms(100, 140, 100), clock_skew_ms(100, 140, 120), clock_skew_ms(100, 140, 140)),
             (0, 0, 0)
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn nearly_full_disk_uses_human_readable_sizes() {
+    fn nearly_full_disk_finding_shows_human_readable_sizes() {
         let finding = nearly_full_disk_finding("log dir /d of broker 1".to_owned(), 1 << 30, 100 << 30);
         assert_eq!(finding.cause, "only 1.0 GiB of 100.0 GiB is free; produce requests fail when the disk is full");
     }

@@ -1,8 +1,9 @@
-//! `thalweg migrate`: migrates a running cluster node by node, from Apache Kafka to Thalweg or back, while clients
-//! keep running.
+//! `thalweg migrate`: migrates a running cluster node by node, from Apache Kafka to Thalweg or back, while clients keep
+//! running.
 //!
-//! Each node keeps its ID, configuration and log directories, so it replicates only what it missed. The operator stops
-//! and starts the processes. This command names the next node, and continues once all replicas are in sync again.
+//! Each node keeps its ID, configuration and log directories, so it only has to replicate the records that were written
+//! while it was down. The operator stops and starts the processes. This command tells the operator which node to
+//! replace next, and then waits until all replicas are in sync again.
 
 mod inventory;
 mod preflight;

@@ -138,9 +138,9 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs `sending` in a transaction and commits it, or aborts on failure. A transaction left open would block
-/// `read_committed` consumers until it times out. A signal interrupts sending, but does not stop the commit once
-/// everything is sent.
+/// Runs the future `sending` in a transaction. Commits if it succeeds and aborts if it fails, because a transaction
+/// left open would block `read_committed` consumers until it times out. A shutdown signal interrupts sending, but once
+/// all records are sent, a signal does not prevent the commit.
 async fn run_in_transaction(
     producer: &Producer,
     sending: impl Future<Output = Result<(), Failure>>,
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn separators_support_escapes() {
+    fn key_separator_supports_backslash_escapes() {
         assert_eq!(unescape(r"\t"), "\t");
         assert_eq!(unescape(r"a\\b\0"), "a\\b\0");
         assert_eq!(split_once(b"k::v::w", b"::"), Some((&b"k"[..], &b"v::w"[..])));

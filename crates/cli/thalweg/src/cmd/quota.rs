@@ -8,7 +8,8 @@ use client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-/// Name of the default entity, which applies to all clients without a quota of their own.
+/// The name that selects the default quota entity. A default quota applies to every client that has no quota of its
+/// own.
 const DEFAULT: &str = "default";
 
 #[derive(Subcommand)]
@@ -41,7 +42,7 @@ pub(crate) enum QuotaCommand {
     },
 }
 
-/// The clients that a quota applies to; `default` means all without a quota of their own.
+/// The clients that a quota applies to. The name `default` means every client that has no quota of its own.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct QuotaEntityArgs {

@@ -194,7 +194,7 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
     }
 }
 
-/// Writes a change to `_schemas` the same way a registry does.
+/// Writes a change to the `_schemas` topic in the same way that a schema registry would.
 pub(crate) async fn change(client: &Client, change: Change) -> Result<Value, Failure> {
     let client = client.clone();
     LocalSet::new().run_until(async { Schemas::open(client).change(change).await }).await.map_err(to_failure)
@@ -251,7 +251,8 @@ async fn get_or_set_compatibility(
     subject: Option<String>,
     level: Option<String>,
 ) -> Result<(), Failure> {
-    // A level without a subject applies to all subjects.
+    // If the only argument is a compatibility level, treat it as the level for all subjects instead of as a subject
+    // name.
     let is_level = |word: &String| schema_formats::registry::Level::parse(word).is_some();
     let (subject, level) = match (subject, level) {
         (Some(word), None) if is_level(&word) => (None, Some(word)),

@@ -52,7 +52,8 @@ pub(crate) fn run(command: &Security) -> Result<(), Failure> {
         Security::User { name, dir } => {
             let dir = absolute_path(dir)?;
             let authority = CertificateAuthority::load(&dir)?;
-            // Any one node is enough to discover the others.
+            // Read the bootstrap addresses that `security init` saved. One node's address is enough for a client to
+            // discover the other nodes.
             let bootstrap = std::fs::read_to_string(dir.join(files::BOOTSTRAP)).unwrap_or_default();
             create_user(&dir, &authority, name, bootstrap.trim())
         }
@@ -94,8 +95,8 @@ fn create_user(dir: &Path, authority: &CertificateAuthority, name: &str, bootstr
     print_line(format_args!("user {name}: {}", path.display()))
 }
 
-/// Returns the absolute path. Java resolves relative paths against the working directory, not the config file's
-/// directory.
+/// Returns the absolute path of `dir`. Config files need absolute paths, because Java resolves a relative path against
+/// the working directory instead of the config file's directory.
 fn absolute_path(dir: &Path) -> Result<PathBuf, Failure> {
     std::fs::canonicalize(dir).map_err(|error| Failure::msg(format!("{}: {error}", dir.display())))
 }

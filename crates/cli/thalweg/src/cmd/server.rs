@@ -157,7 +157,8 @@ pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<()
         set_addresses(properties, host, port);
         return Ok(());
     }
-    // The name of the first listener determines its security protocol.
+    // Keep the name of the first configured client listener, because a listener's name determines its security
+    // protocol.
     let name = clients.first().and_then(|first| first.split_once("://")).map_or("PLAINTEXT", |(name, _)| name);
     let mut all = vec![format!("{name}://{listen}")];
     all.extend(controllers.into_iter().map(str::to_owned));
@@ -179,20 +180,21 @@ pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
     let environment = Environment { release_memory: cli_common::allocator::release_memory, ..Environment::real() };
     let node = Node::start(config, environment);
     let node = node.map_err(|error| Failure::msg(format!("the node failed to start: {error}")))?;
-    // A node that cannot authenticate to itself has no schema registry either.
+    // Enable schema validation only if the node can authenticate to itself. A node that cannot do so has no schema
+    // registry to validate against.
     if let Ok((bootstrap, security)) = node.internal_client_config() {
         node.set_schema_source(Arc::new(RegisteredSchemas::new(Cluster { bootstrap, security })));
     }
     Ok(node)
 }
 
-/// Announces readiness and serves until a shutdown signal or a fatal failure. `stop` shuts down companion services
-/// before the node, which they depend on.
+/// Announces that the node is ready, and serves until a shutdown signal or a fatal failure. Calls `stop` before
+/// stopping the node, to shut down the services that depend on the node.
 pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound_addr();
     let ended = wait_for_shutdown(&node, || announce_ready(bound));
     if let Some(reason) = node.failed().filter(|_| node.has_halted()) {
-        // Dropping these would join threads that may never exit.
+        // The node has halted. Leak `node` and `stop`, because dropping them would join threads that may never exit.
         std::mem::forget((node, stop));
         return Err(Failure::msg(reason));
     }
@@ -221,10 +223,11 @@ fn announce_ready(bound: SocketAddr) -> Result<(), Failure> {
     }
 }
 
-/// Waits for a shutdown signal or a node failure, and returns the failure reason, if any.
+/// Waits for a shutdown signal or a node failure. Returns the reason if the node failed.
 ///
-/// `ready` is called after the signal handlers are installed, so a parent process may stop the node as soon as it sees
-/// the output, and after the node is serving, which in a cluster requires a majority of the controllers.
+/// Calls `ready` once both of these conditions hold:
+/// - The signal handlers are installed, so a parent process can stop the node as soon as it sees the `ready` line.
+/// - The node is serving clients. In a cluster, this requires a majority of the controllers to be running.
 fn wait_for_shutdown(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -> Result<Option<String>, Failure> {
     let failed = async {
         while !node.is_ready() {
@@ -268,7 +271,8 @@ pub(crate) fn run_until_signal<T>(on_sigquit: impl Fn(), job: impl Future<Output
     })
 }
 
-/// Prevents SIGQUIT from terminating the process. A starting node has no state to dump yet; its log shows its progress.
+/// Prevents SIGQUIT from terminating the process during startup. SIGQUIT normally logs the node's state, but a starting
+/// node has no state to report yet, and its log already shows its progress.
 fn ignore_sigquit() -> Result<(), Failure> {
     let cannot = |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
@@ -312,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn listen_keeps_the_configured_controller_listener() {
+    fn listen_option_does_not_replace_the_configured_controller_listener() {
         let text =
             "process.roles=broker,controller\nlisteners=PLAINTEXT://a:1,CTL://b:2\ncontroller.listener.names=CTL\n";
         let mut properties = Properties::parse(text);

@@ -148,7 +148,8 @@ impl ServiceLauncher {
         let settings = console_settings(&|name| self.settings.get(name), &self.access)?;
         let settings = console::Settings { sql: sql.map(|sql| Arc::new(sql) as _), ..settings };
         let serve = |listener| {
-            // A record search can keep a core busy for minutes. On Linux, this affects only the calling thread.
+            // Lower the priority of the console's thread, because a record search can keep a core busy for minutes. On
+            // Linux, `nice` affects only the calling thread.
             if let Err(error) = rustix::process::nice(5) {
                 tracing::debug!(%error, "failed to lower the console's priority");
             }

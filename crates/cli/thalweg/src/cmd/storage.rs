@@ -73,7 +73,7 @@ pub(crate) enum Storage {
 pub(crate) fn run(command: Storage) -> Result<(), Failure> {
     match command {
         Storage::Format(args) => {
-            // The files contain the initial users' credentials.
+            // Restrict the permissions of new files, because formatting writes the credentials of the initial users.
             cli_common::hardening::restrict_umask();
             format::run(&args)
         }

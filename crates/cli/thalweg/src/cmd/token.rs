@@ -1,5 +1,5 @@
-//! `thalweg token`: manages delegation tokens. Tokens are referenced by ID, because a secret on the command line would
-//! be visible to every user of the machine.
+//! `thalweg token`: manages delegation tokens. The commands identify a token by its ID instead of its secret, because a
+//! secret on the command line would be visible to every user of the machine.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -100,8 +100,8 @@ pub(crate) enum Topic {
         /// Only this partition; may be repeated
         #[arg(long, short, alias = "partitions", value_delimiter = ',')]
         partition: Vec<i32>,
-        /// Find the first record at or after a time, such as 1h (ago), 2026-11-24T10:00Z or @1795514400000; newest-time
-        /// finds the largest timestamp
+        /// Find the first record at or after a time, such as 1h (ago), 2026-11-24T10:00Z or @1795514400000; use
+        /// `newest-time` to find the record with the largest timestamp
         #[arg(long, alias = "time", value_name = "TIME", value_parser = offsets::parse_offset_spec, allow_hyphen_values = true)]
         at: Option<offsets::OffsetSpec>,
         #[command(flatten)]

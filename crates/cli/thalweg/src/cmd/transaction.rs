@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use tokio::time::Duration;
 use types::ErrorCode;
 
-/// Transaction timeout of the fencing producer. It opens no transaction, so any value works.
+/// The transaction timeout of the producer that `terminate` creates to fence the old producer. That producer never
+/// opens a transaction, so any value works.
 const FENCING_PRODUCER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
@@ -179,7 +180,8 @@ async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure
 
 /// Initializes a new producer with the transactional ID, which aborts the open transaction and fences the old producer.
 async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
-    // Check first, because initializing an unknown ID would create it.
+    // Check that the transactional ID exists first, because initializing a producer with an unknown ID would create
+    // that ID.
     describe_transaction(admin, id).await?;
     let transactional = TransactionOptions { id: id.to_owned(), timeout: FENCING_PRODUCER_TIMEOUT };
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };

@@ -4,8 +4,8 @@ use cli_common::output::Failure;
 use client::{Admin, ConfigResource};
 use config::{ConfigSupport, Row};
 
-/// Warns about configs in `set` that have no effect. This applies only to Thalweg clusters, which are recognized by a
-/// config that Kafka does not have.
+/// Warns about each config in `set` that Thalweg stores but does not implement. Prints nothing for an Apache Kafka
+/// cluster, which is recognized by its lack of the Thalweg-only config `log.durability`.
 pub(crate) async fn warn_if_unimplemented(
     admin: &Admin,
     resource: &ConfigResource,

@@ -31,7 +31,8 @@ impl AuthorizedOperations {
     /// Returns whether `operation` is authorized.
     #[must_use]
     pub fn allow(self, operation: Operation) -> bool {
-        // With no permissions a broker returns i32::MIN, which is not a bit set.
+        // If the client has no permissions, the broker returns `i32::MIN` instead of a bit set, so treat negative
+        // values as "nothing is allowed".
         self.0 > 0 && self.0 & (1 << operation.code()) != 0
     }
 }
@@ -143,8 +144,8 @@ impl Admin {
         self.client.with_retries(context, attempt).await
     }
 
-    /// Builds a local authorizer from the cluster's ACLs and a broker's configs. The returned flag is false if the
-    /// broker does not reveal `super.users`, in which case the authorizer knows no super users.
+    /// Builds a local authorizer from the cluster's ACLs and one broker's configs. Also returns whether the broker
+    /// revealed its `super.users` config. If it did not, the authorizer treats nobody as a super user.
     ///
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.
@@ -270,7 +271,7 @@ impl Admin {
     }
 }
 
-/// Converts a filter to its protocol representation.
+/// Converts an ACL filter to the filter type used in a DeleteAcls request.
 fn deletion(filter: &Filter) -> DeleteAclsFilter<'_> {
     const MATCH_ANY: i8 = 1;
     DeleteAclsFilter {

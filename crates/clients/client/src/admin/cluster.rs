@@ -28,7 +28,8 @@ pub struct ClusterDescription {
     pub cluster_id: String,
     /// The node that receives admin requests, or -1 if unknown.
     pub controller_id: i32,
-    /// The brokers sorted by ID, each with whether it is fenced. Fenced brokers are reported since Kafka 4.0.
+    /// The brokers, sorted by ID. The flag is true if the broker is fenced. Kafka versions before 4.0 do not list
+    /// fenced brokers.
     pub brokers: Vec<(BrokerNode, bool)>,
 }
 
@@ -67,7 +68,8 @@ pub struct LogDirReplica {
     pub size_bytes: i64,
     /// The replica's lag in offsets.
     pub offset_lag: i64,
-    /// Whether this is a future replica being moved here from another log directory.
+    /// Whether this is a future replica: a copy that is being built in this log directory while the partition moves
+    /// from another log directory.
     pub is_future: bool,
     /// Whether compaction has stopped because the log is corrupt. Only Thalweg brokers report this.
     pub is_uncleanable: bool,
@@ -157,7 +159,8 @@ impl Admin {
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             if channel.broker_versions(ApiKey::DescribeCluster).is_none() {
-                // Before Kafka 2.8, fall back to Metadata, which has the same information.
+                // Brokers before Kafka 2.8 do not support DescribeCluster, so fall back to a Metadata request, which
+                // returns the same information.
                 let metadata = self.client.refresh_all().await?;
                 return Ok(ClusterDescription {
                     cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
@@ -393,7 +396,8 @@ impl Admin {
         self.client.send_to_leader(&context, topic, partition, send).await
     }
 
-    /// Makes one attempt of [`Admin::describe_producers`] on a connection to the leader.
+    /// Sends one DescribeProducers request to the partition leader, without the retries that
+    /// [`Admin::describe_producers`] adds.
     pub(crate) async fn try_describe_producers(
         &self,
         channel: &Channel,

@@ -1,5 +1,5 @@
-//! Describes and alters configs of topics, brokers and groups. Changes are incremental (KIP-339), which is emulated on
-//! brokers that are too old for it.
+//! Describes and alters configs of topics, brokers and groups. Changes use IncrementalAlterConfigs (KIP-339). For
+//! brokers that do not support that API, the client emulates it with AlterConfigs.
 
 use super::{Admin, ControllerEndpoint};
 use crate::error::Error;
@@ -95,7 +95,8 @@ impl ConfigSource {
     }
 }
 
-/// A value that would apply to a config if those with higher precedence were not set.
+/// One of the values that a config can take from different sources. The value applies unless a source with higher
+/// precedence also sets the config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
     /// The name under which the value is set.
@@ -233,8 +234,8 @@ impl Admin {
         Error::check(context, result.error_code, result.error_message.as_deref())
     }
 
-    /// Alters configs on brokers before Kafka 2.3, where AlterConfigs replaces all configs, by sending the existing
-    /// ones too.
+    /// Alters configs on brokers older than Kafka 2.3. Those brokers support only AlterConfigs, which replaces all
+    /// configs of a resource, so the request includes the existing configs as well as the changes.
     async fn legacy_alter_configs(
         &self,
         channel: &Channel,
@@ -313,9 +314,9 @@ mod tests {
     use super::{Admin, ConfigResource};
     use crate::testing::with_broker;
 
-    /// Regression test: the request was retried until the timeout.
+    /// Regression test: a config request for a broker that does not exist was retried until it timed out.
     #[tokio::test(start_paused = true)]
-    async fn unknown_broker_fails_immediately() {
+    async fn describing_configs_of_an_unknown_broker_fails_immediately() {
         with_broker(
             1,
             |_| {},

@@ -1,8 +1,8 @@
 //! Group admin requests: list, describe and delete groups, and manage their offsets. Supports the classic and KIP-848
 //! protocols.
 //!
-//! Requests go to the group's coordinator. It is looked up for each request and not cached, because a CLI command
-//! typically sends only one.
+//! Requests go to the group's coordinator. The coordinator is looked up for each request instead of being cached,
+//! because a CLI command typically sends only one request.
 
 mod describe;
 mod lag;
@@ -57,7 +57,8 @@ pub struct ListedGroup {
     pub protocol_type: String,
     /// The group state, such as `Stable`. Empty if the broker is too old to report it.
     pub state: String,
-    /// The group's lag in the last minute as JSON, if it was requested and the coordinator has measured it.
+    /// The group's lag as JSON, taken from the coordinator's most recent once-a-minute sample. `None` if lag was not
+    /// requested or the coordinator has not measured it.
     pub lag: Option<String>,
 }
 
@@ -95,7 +96,8 @@ impl Admin {
         self.list_groups_with_lag(states, types, false).await
     }
 
-    /// Lists groups like `list_groups`, and with `lag` also requests each group's lag, which only Thalweg reports.
+    /// Lists groups like `list_groups`. If `lag` is true, also requests each group's lag, which only Thalweg brokers
+    /// report.
     ///
     /// # Errors
     /// Fails if a broker does not respond or is too old for a filter.

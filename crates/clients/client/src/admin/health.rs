@@ -6,9 +6,11 @@ use crate::metadata::PartitionMetadata;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Timeout for DescribeQuorum, which a broker holds while there is no active controller. Longer than an election takes.
+/// The timeout for DescribeQuorum. A broker does not respond to that request while there is no active controller, so
+/// the timeout is longer than a controller election takes.
 const QUORUM_WAIT: Duration = Duration::from_secs(5);
-/// A controller that has not caught up for this long (ms) is reported. A healthy one fetches twice a second.
+/// A controller is reported as lagging if it has not been caught up for this many milliseconds. A healthy controller
+/// fetches twice a second.
 const LAG_MAX_MS: i64 = 3_000;
 
 /// A problem with a broker, controller or partition, with its cause and a suggested fix.
@@ -16,7 +18,7 @@ const LAG_MAX_MS: i64 = 3_000;
 pub struct HealthProblem {
     /// The affected entity, such as `broker 3` or `rides-0`.
     pub subject: String,
-    /// The cause, phrased to follow the entity's name.
+    /// The cause, worded so that it forms a sentence after `subject`, such as "has no leader".
     pub reason: String,
     /// The suggested fix.
     pub fix: String,
@@ -36,7 +38,7 @@ impl HealthProblem {
     }
 }
 
-/// A cluster's problems and size.
+/// The result of a health check: the problems found, and the numbers of brokers, topics and partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterHealth {
     /// The problems: brokers first, then controllers, then partitions.
@@ -139,7 +141,8 @@ fn diagnose_partition(topic: &str, partition: &PartitionMetadata, serving: &BTre
 }
 
 fn diagnose_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> (String, String) {
-    // With eligible leader replicas (KIP-966) the ISR is empty at this point, and Metadata does not list the ELR.
+    // With eligible leader replicas (ELR, KIP-966), a leaderless partition has an empty ISR. Metadata responses do not
+    // include the ELR, so it is unknown which offline replica has all records.
     let (reason, awaited) = if partition.isr.is_empty() {
         let offline = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
         ("no online replica is known to have all records".to_owned(), offline.collect())
@@ -167,7 +170,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn partition_problem_names_the_missing_broker() {
+    fn health_problem_for_a_partition_names_the_offline_broker() {
         let partition = |leader, isr: &[i32]| PartitionMetadata {
             partition: 0,
             leader,
@@ -183,7 +186,8 @@ mod tests {
         assert_eq!(cause, "is under-replicated: broker 3 is offline, broker 2 is still catching up");
         assert_eq!(fix, "start broker 3, wait for broker 2");
         assert!(diagnose(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only broker 3"));
-        // With eligible leader replicas, the last replica leaves the ISR too.
+        // With eligible leader replicas (KIP-966), even the last replica is removed from the ISR, so the ISR can be
+        // empty.
         let (cause, fix) = diagnose(partition(-1, &[])).unwrap();
         assert_eq!(cause, "has no leader: no online replica is known to have all records");
         assert!(fix.starts_with("start broker 3; if it is permanently lost"), "{fix}");

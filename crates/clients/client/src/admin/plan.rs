@@ -59,8 +59,8 @@ pub fn plan_drain(
     Ok(moves)
 }
 
-/// Plans the moves that equalize replica and leader counts across brokers, to within one. No partition's rack diversity
-/// is reduced.
+/// Plans the reassignments that even out replicas and leaders, so that the counts of any two brokers differ by at most
+/// one. Never reduces the number of racks that a partition's replicas span.
 #[must_use]
 pub fn plan_balance(assignments: &[ReplicaAssignment], brokers: &Brokers) -> Vec<PlannedReassignment> {
     let mut next = assignments.to_vec();
@@ -88,7 +88,8 @@ impl Admin {
     pub async fn replica_assignments(&self) -> Result<(Vec<ReplicaAssignment>, Brokers), Error> {
         let serving = self.describe_cluster().await?.brokers.into_iter().filter(|(_, is_fenced)| !is_fenced);
         let brokers = serving.map(|(node, _)| (node.id, node.rack)).collect();
-        // List reassignments first: if one completes in between, the metadata already has its new replicas.
+        // List reassignments before fetching the topic metadata. If a reassignment completes between the two requests,
+        // the metadata then already shows its new replicas.
         let moves = self.reassignments().await?;
         let moves: BTreeMap<_, _> = moves.iter().map(|one| ((&one.topic, one.partition), one)).collect();
         let topics = self.list_topics().await?;

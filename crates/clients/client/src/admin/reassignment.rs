@@ -44,9 +44,9 @@ fn group_by_topic<T>(all: impl IntoIterator<Item = (String, T)>) -> BTreeMap<Str
 }
 
 impl Admin {
-    /// Elects preferred leaders for `partitions`, or for all partitions if `None`. With `unclean`, elects any replica
-    /// where no in-sync replica is available, which may lose records. Returns the partitions for which a needed
-    /// election failed.
+    /// Elects the preferred leader of each of `partitions`, or of all partitions if `None`. If `unclean` is true,
+    /// elects an out-of-sync replica for partitions that have no available in-sync replica, which may lose records.
+    /// Returns the partitions that needed an election but for which it failed.
     ///
     /// # Errors
     /// Fails if the controller rejects the whole request.

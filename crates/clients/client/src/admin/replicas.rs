@@ -13,13 +13,13 @@ use types::{ErrorCode, Uuid};
 /// First Fetch version in which followers serve consumers (KIP-392), and last version with topic names.
 const FOLLOWER_FETCH_MIN_VERSION: i16 = 11;
 const TOPIC_NAMES_MAX_VERSION: i16 = 12;
-/// Fetch wait time (ms). A follower exposes records only after it learns the high watermark from its next fetch
-/// response.
+/// The maximum wait of a fetch, in milliseconds. The fetch has to wait because a follower exposes new records only
+/// after the leader's next fetch response has told it the new high watermark.
 const WAIT_MS: i32 = 1_000;
 /// Bytes fetched at a time from each replica.
 const READ_BYTES: i32 = 4 << 20;
 
-/// The fingerprint of a batch.
+/// The offsets and CRC of a record batch, which are used to compare the batch across replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BatchFingerprint {
     base_offset: i64,
@@ -32,7 +32,7 @@ struct BatchFingerprint {
 pub enum ReplicaComparison {
     /// The replica has everything that the leader had when the comparison started.
     Identical,
-    /// The replica matches up to this offset, where it currently ends.
+    /// The replica matches the leader, but its log ends early, at this offset.
     Behind(i64),
     /// The batch at this offset differs from the leader's.
     DivergesAt(i64),

@@ -7,14 +7,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::ErrorCode;
 
-/// How long to wait for a group without members to become empty (`group.initial.rebalance.delay.ms`, 3 s by default).
+/// How long to wait for the state of a group that has no members to become `Empty`. A new group can take as long as
+/// `group.initial.rebalance.delay.ms` (3 s by default) to reach that state.
 const EMPTY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// The suffix of the topic over which instances of a Thalweg streams application query each other's stores.
+/// The name suffix of the internal topic that instances of a Thalweg streams application use to query each other's
+/// state stores.
 pub const STORE_QUERIES_SUFFIX: &str = "-store-queries";
 
-/// The suffixes of an application's internal topics, here and in Kafka Streams.
+/// The name suffixes of an application's internal topics, in both Thalweg's streams library and Kafka Streams.
 const INTERNAL_TOPIC_SUFFIXES: [&str; 5] = [
     "-changelog",
     "-repartition",
@@ -47,7 +49,8 @@ impl Admin {
         while let Err(error) = self.delete_group(application).await {
             match error.code() {
                 Some(ErrorCode::GroupIdNotFound) => break,
-                // A new group keeps waiting for more members after its only member has left.
+                // Retry if the group is reported as non-empty but has no members. During its initial rebalance delay, a
+                // new group keeps waiting for more members even after its only member has left.
                 Some(ErrorCode::NonEmptyGroup)
                     if started.elapsed() < EMPTY_TIMEOUT
                         && self

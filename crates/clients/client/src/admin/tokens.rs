@@ -65,7 +65,7 @@ impl Admin {
             max_lifetime_ms: lifetime_ms.unwrap_or(-1),
             ..CreateDelegationTokenRequest::default()
         };
-        // Not retried: if the response was lost, the token may have been created.
+        // Do not retry this request. If only the response was lost, a retry would create a second token.
         let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
         let response = frame.decode()?;
         Error::check("cannot create a delegation token", response.error_code, None)?;

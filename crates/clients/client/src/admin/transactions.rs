@@ -198,7 +198,8 @@ impl Admin {
                 partition_indexes: vec![*partition],
                 ..WritableTxnMarkerTopic::default()
             }],
-            // A partition with no marker from this producer has no coordinator epoch for it.
+            // The coordinator epoch is -1 if this producer has never had a transaction marker written to the partition.
+            // Send 0 in that case.
             coordinator_epoch: producer.coordinator_epoch.max(0),
             ..WritableTxnMarker::default()
         };

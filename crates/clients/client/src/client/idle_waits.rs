@@ -1,16 +1,16 @@
-//! Shared long polling for idle partitions: one request per broker for all consumers of a client, instead of one per
-//! consumer.
+//! Lets the idle consumers of a client share one long-polling fetch per broker, instead of sending one each.
 //!
-//! Each broker has one shared fetch in flight at a time. It covers all watched partitions and returns when any of them
-//! has new data. The result is only a notification; the consumer then fetches normally. A consumer that starts waiting
-//! while a shared fetch is in flight joins the next one, and keeps fetching by itself until then.
+//! Each broker has at most one shared fetch in flight. That fetch covers every partition that a consumer is waiting on,
+//! and returns when any of them has new data. Its result serves only as a notification, after which the consumer sends
+//! a normal fetch. A consumer that starts waiting while a shared fetch is in flight is included in the next shared
+//! fetch, and sends its own fetches until then.
 
 use crate::fetch_types::{Isolation, Key};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
-/// The stages of a wait.
+/// The progress of one idle consumer's wait for new data through the shared fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IdleWaitStage {
     /// The waiter's partitions will be in the next shared fetch.
@@ -36,7 +36,8 @@ pub(crate) struct Waiters {
 /// The key of a shared fetch: broker ID and isolation level.
 pub(crate) type Group = (i32, Isolation);
 
-/// The idle waits of a client's consumers.
+/// The consumers of a client that are waiting for new data through a shared fetch, grouped by broker and isolation
+/// level.
 #[derive(Default)]
 pub(crate) struct SharedIdleWaits(pub(crate) Mutex<BTreeMap<Group, Waiters>>);
 
@@ -61,7 +62,7 @@ impl SharedIdleWaits {
         Some(positions)
     }
 
-    /// Notifies the waiters whose positions are behind `ends`.
+    /// Notifies each waiting consumer whose position in some partition is below that partition's end offset in `ends`.
     pub(crate) fn notify_new_data(&self, group: Group, ends: &BTreeMap<Key, i64>) {
         let has_new_data = |waiter: &Waiter| {
             let mut positions = waiter.positions.iter();

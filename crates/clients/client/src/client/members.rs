@@ -1,6 +1,8 @@
-//! Heartbeat scheduling for the group members that share a client. The total heartbeat rate does not grow with the
-//! number of members until the interval reaches a third of the session timeout. When one member sees a rebalance, all
-//! of them heartbeat promptly.
+//! Schedules the heartbeats of all group members that share a client.
+//!
+//! As members are added, each member's heartbeat interval grows, so that the client's total heartbeat rate stays
+//! constant. The interval is capped at a third of the session timeout. When one member sees a rebalance, all members
+//! send a heartbeat soon afterward.
 
 use crate::client::Client;
 use parking_lot::Mutex;
@@ -9,11 +11,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 
-/// Minimum average time between heartbeats across all members.
+/// The target minimum time between any two heartbeats of a client, averaged over all of its group members.
 const MIN_HEARTBEAT_SPACING: Duration = Duration::from_millis(150);
-/// Approximate number of batches per interval in which the heartbeats of many members are sent.
+/// When a client has many group members, their heartbeats are sent in batches. This is the approximate number of
+/// batches per heartbeat interval.
 const BATCHES_PER_INTERVAL: u32 = 8;
-/// Bounds on the interval between checks of a topic's partition count (`metadata.max.age.ms` is five minutes in Java).
+/// The shortest and longest interval at which a group leader checks its topics for new partitions. The maximum matches
+/// the Java client's default `metadata.max.age.ms` of five minutes.
 const MIN_METADATA_AGE: Duration = Duration::from_secs(60);
 const MAX_METADATA_AGE: Duration = Duration::from_secs(300);
 
@@ -33,8 +37,9 @@ impl Members {
         min_heartbeat_interval(session).max(MIN_HEARTBEAT_SPACING.saturating_mul(count)).min(session / 3)
     }
 
-    /// Returns the time of the next heartbeat after `last`. With many members, heartbeats are moved earlier to
-    /// coincide, because waking the thread costs more than a heartbeat.
+    /// Returns when a member should send its next heartbeat, given that it sent the previous one at `last`. With many
+    /// members, heartbeats are moved slightly earlier so that several coincide, because waking the thread costs more
+    /// than sending a heartbeat.
     pub(crate) fn plan(&self, last: Instant, session: Duration) -> Instant {
         let interval = self.interval(session);
         let between_bunches = interval.saturating_sub(min_heartbeat_interval(session)) / BATCHES_PER_INTERVAL;
@@ -49,15 +54,15 @@ impl Members {
         MIN_METADATA_AGE.max((MIN_HEARTBEAT_SPACING * 2).saturating_mul(count)).min(MAX_METADATA_AGE)
     }
 
-    /// Notifies all members that one group is rebalancing. If a process has joined or left, their groups may be
-    /// rebalancing too.
+    /// Notifies all members on this client that one member's group is rebalancing. If the cause is a process that
+    /// joined or left, the other members' groups may be rebalancing too.
     pub(crate) fn notify_rebalance(&self) {
         *self.rebalanced_at.lock() = Some(Instant::now());
         self.rebalance_notify.notify_waiters();
     }
 
-    /// Returns when a member should send the heartbeat planned for `planned`: earlier if a rebalance was seen since its
-    /// last one at `last`.
+    /// Returns when a member should send its next heartbeat. This is normally `planned`, but is earlier if any member
+    /// has seen a rebalance since this member's previous heartbeat at `last`.
     pub(crate) fn heartbeat_due_at(&self, planned: Instant, last: Instant, session: Duration) -> Instant {
         match *self.rebalanced_at.lock() {
             Some(at) if at > last => planned.min(at.max(last + min_heartbeat_interval(session))),
@@ -74,7 +79,7 @@ fn min_heartbeat_interval(session: Duration) -> Duration {
     session / 15
 }
 
-/// A guard that counts a member until it is dropped.
+/// Includes one group member in the client's member count until this guard is dropped.
 pub(crate) struct MemberCountGuard(Client);
 
 impl MemberCountGuard {
@@ -107,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_are_batched_without_being_delayed() {
+    fn batching_heartbeats_never_sends_one_later_than_its_interval() {
         let (members, started) = (Members::default(), Instant::now());
         let lasts = || (0..1_000).map(|member| started + Duration::from_millis(15) * member);
         assert!(lasts().all(|last| members.plan(last, SESSION) == last + Duration::from_secs(3)));
@@ -118,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn rebalance_expedites_heartbeats_within_minimum_interval() {
+    async fn rebalance_moves_next_heartbeat_earlier_but_respects_minimum_interval() {
         let (members, last) = (Members::default(), Instant::now());
         let planned = last + Duration::from_secs(15);
         assert_eq!(members.heartbeat_due_at(planned, last, SESSION), planned);

@@ -5,7 +5,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 
-/// Regression test: the client retried silently for half a minute.
+/// Regression test: when a broker advertised an unreachable address, the client retried silently for half a minute.
 #[tokio::test(start_paused = true)]
 async fn unreachable_advertised_address_fails_immediately() {
     // Bound but not listening: no other process can take the port, and connections are refused.
@@ -46,7 +46,8 @@ async fn unreachable_advertised_address_fails_immediately() {
     .await;
 }
 
-/// Regression test: the client retried for half a minute because the TCP connection succeeded.
+/// Regression test: when another service was listening at a broker's advertised address, the client retried for half a
+/// minute, because the TCP connection succeeded.
 #[tokio::test(start_paused = true)]
 async fn advertised_address_of_non_kafka_service_fails_immediately() {
     let other = TcpListener::bind("127.0.0.1:0").await.expect("the socket should bind");

@@ -1,4 +1,5 @@
-//! Waits for new records on a broker, in one fetch that the idle consumers of a client share.
+//! Lets an idle consumer wait for new records on a broker through a single fetch, which all idle consumers of the
+//! client share.
 
 use crate::client::Client;
 use crate::client::idle_waits::{Group, IdleWaitStage, Waiter};
@@ -38,16 +39,18 @@ impl IdleWaitRegistration {
         IdleWaitRegistration { client: client.clone(), group, id, stage: stages }
     }
 
-    /// Returns whether the shared fetch has picked up this wait, so the consumer need not send its own fetch.
+    /// Returns whether the shared fetch that is in flight includes this consumer's partitions. If so, the consumer does
+    /// not need to send its own fetch.
     pub(crate) fn is_in_flight(&self) -> bool {
         *self.stage.borrow() != IdleWaitStage::New
     }
 
-    /// Returns when there may be something to fetch.
+    /// Returns a future that completes when the broker may have new records for this consumer.
     pub(crate) fn wait_for_new_data(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stage = self.stage.clone();
         async move {
-            // An error means that the wait has ended. The consumer fetches again in that case too.
+            // Ignore the error, which only means that the shared wait has ended. The consumer should fetch again in
+            // that case too.
             let _ = stage.wait_for(|stage| *stage == IdleWaitStage::DataAvailable).await;
         }
     }
@@ -105,8 +108,10 @@ pub(crate) fn parse_end_offsets(
     Ok(ends)
 }
 
-/// Maximum wait of the shared fetch. A consumer that registers meanwhile sends its own fetches for up to this long.
+/// The maximum wait time of the shared fetch. A consumer that registers while a shared fetch is in flight has to send
+/// its own fetches for up to this long.
 pub(crate) const MAX_FETCH_WAIT: Duration = Duration::from_secs(5);
 
-/// Pause after a response, per partition in the request, so that large requests are not sent continuously.
+/// After each response, the next shared fetch is delayed by this duration multiplied by the number of partitions in the
+/// request. This keeps large requests from being sent back to back.
 pub(crate) const PAUSE_PER_PARTITION: Duration = Duration::from_micros(10);

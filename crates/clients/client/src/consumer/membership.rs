@@ -77,7 +77,8 @@ pub struct Membership {
     /// Whether a JoinGroup was sent, so the coordinator may know this member.
     has_sent_join: bool,
     generation: i32,
-    /// When the next heartbeat is scheduled, and when the last one was sent.
+    /// `next_heartbeat_at` is when the next heartbeat is scheduled, and `last_heartbeat` is when the previous one was
+    /// sent.
     next_heartbeat_at: Instant,
     last_heartbeat: Instant,
     _counted: MemberCountGuard,
@@ -127,7 +128,8 @@ impl Membership {
         )
     }
 
-    /// Sleeps until `wake`, or until a heartbeat may be due if that is earlier.
+    /// Sleeps until `wake` or until the next heartbeat is due, whichever comes first. Also returns early if another
+    /// member on the same client sees a rebalance.
     pub async fn sleep_until_due(&self, wake: Instant) {
         let rebalance = self.client.members().rebalance();
         tokio::select! {
@@ -137,13 +139,14 @@ impl Membership {
         }
     }
 
-    /// Clears the member ID, so that the next join is as a new member. A static member then replaces the member with
-    /// the same instance ID.
+    /// Clears the member ID, so that the next JoinGroup joins as a new member. For a static member, the coordinator
+    /// then replaces the existing member that has the same instance ID.
     pub fn reset_member_id(&mut self) {
         self.member.clear();
     }
 
-    /// Sets the assignor for the next join, for use when the subscription's user data has changed.
+    /// Replaces the assignor that the next join uses. Call this when the user data in the member's subscription has
+    /// changed.
     pub fn set_assignor(&mut self, assignor: Box<dyn Assignor>) {
         self.assignor = assignor;
     }
@@ -170,7 +173,8 @@ impl Membership {
         self.next_heartbeat_at = self.client.members().plan(self.last_heartbeat, self.options.session_timeout);
     }
 
-    /// Sends a heartbeat. Returns `false` if the member must rejoin; it can still commit offsets before it does.
+    /// Sends a heartbeat. Returns `false` if the member must rejoin the group. The member can still commit offsets
+    /// before it rejoins.
     ///
     /// # Errors
     ///
@@ -208,7 +212,8 @@ impl Membership {
     ///
     /// Fails if the coordinator cannot be reached.
     pub async fn leave(mut self) -> Result<(), Error> {
-        // A static member whose JoinGroup was canceled has no member ID yet, but is known by its instance ID.
+        // Skip LeaveGroup if the coordinator cannot know this member. A static member whose JoinGroup was canceled must
+        // still leave: it has no member ID yet, but the coordinator knows it by its instance ID.
         if self.member.is_empty() && !(self.has_sent_join && self.options.instance.is_some()) {
             return Ok(());
         }
@@ -229,7 +234,7 @@ impl Membership {
         let response = frame.decode()?;
         let code = response.members.first().map_or(response.error_code, |member| member.error_code);
         match ErrorCode::from_code(code) {
-            // The session has already expired.
+            // The member's session has already expired, so it is no longer in the group.
             Some(ErrorCode::UnknownMemberId) => Ok(()),
             _ => Error::check(self.error_context("leave"), code, None),
         }
@@ -245,7 +250,8 @@ impl Membership {
 
     /// Returns a connection to the coordinator.
     async fn coordinator(&mut self, pool: PoolId) -> Result<Channel, Error> {
-        // The coordinator stays cached only if it is reachable.
+        // Take the coordinator out of the cache, and put it back only after connecting to it. If the connection fails,
+        // the next call looks the coordinator up again.
         let node = match self.coordinator.take() {
             Some(node) => node,
             None => self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?,
@@ -304,7 +310,8 @@ impl Membership {
     }
 
     async fn try_join(&mut self) -> Result<Assignment, Error> {
-        // JoinGroup blocks, so it uses a dedicated connection where it cannot delay other requests.
+        // Send JoinGroup on this member's dedicated connection. The response arrives only when the rebalance completes,
+        // so it would delay other requests on a shared connection.
         let channel = self.coordinator(*self.pool).await?;
         let request = self.join_request()?;
         self.has_sent_join = true;
@@ -371,7 +378,8 @@ impl Membership {
         let members = self.subscriptions(response)?;
         let topics: BTreeSet<String> = members.values().flat_map(|member| &member.topics).cloned().collect();
         let counts = self.count_partitions(topics).await?;
-        // A restarted leader keeps the current assignment, but resumes watching for new partitions (KIP-814).
+        // The coordinator tells a restarted static leader to skip the assignment (KIP-814). The leader then keeps the
+        // current assignment, but still records the partition counts so that it notices new partitions.
         let shares = match response.skip_assignment {
             true => BTreeMap::new(),
             false => self.assignor.assign(&members, &counts),

@@ -50,7 +50,8 @@ impl PartitionRecords {
         }
         let complete_len = fetched.bytes.len() - rest.len();
         if complete_len == 0 && !rest.is_empty() {
-            // Since KIP-74 the first batch is always complete, so these bytes are corrupt.
+            // The response has bytes but no complete batch. Since KIP-74, a broker always returns the first batch in
+            // full, so the data must be corrupt.
             let reason =
                 BatchHeader::parse(rest).err().map_or("the batch is truncated".to_owned(), |error| error.to_string());
             return Err(corruption_error(fetched.key, fetched.position, reason));

@@ -1,8 +1,9 @@
-//! Membership in a streams group (KIP-1071): the coordinator knows the topology and assigns tasks instead of
+//! Membership in a streams group (KIP-1071). The coordinator knows the topology and assigns tasks instead of
 //! partitions.
 //!
-//! The member runs its tasks from [`StreamsMembership::join`] until a heartbeat returns `false`. It reports revoked
-//! tasks to the coordinator only in the next `join`, so the caller must close them before that.
+//! The caller runs its tasks from the time [`StreamsMembership::join`] returns until a heartbeat returns `false`. It
+//! must then close its tasks before calling `join` again, because that call tells the coordinator that the revoked
+//! tasks have been released.
 
 use super::GroupMetadata;
 use crate::client::{Client, INITIAL_BACKOFF, PoolId};
@@ -21,12 +22,13 @@ use types::ErrorCode;
 /// The member epochs that signal a join and a leave.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
-/// Status codes. Codes 0 to 3 are reasons why the topology cannot run.
+/// Status codes in a StreamsGroupHeartbeat response. Codes 0 to 3 are reasons why the topology cannot run.
 const STALE_TOPOLOGY: i8 = 0;
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
-/// Heartbeat interval of a member that expects tasks. It has to poll because the coordinator never pushes assignments.
+/// The short heartbeat interval that a member uses while it is waiting for tasks. The member has to poll, because the
+/// coordinator sends assignments only in heartbeat responses.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A task ID: the subtopology ID and the partition number.
@@ -67,17 +69,20 @@ pub struct StreamsMembership {
     /// Whether a heartbeat was sent, so the coordinator may know this member.
     has_sent_heartbeat: bool,
     epoch: i32,
-    /// The latest assignment from the coordinator, and the tasks that the caller currently owns.
+    /// `assigned` is the latest assignment from the coordinator, and `owned` holds the tasks that the caller currently
+    /// owns.
     assigned: StreamsAssignment,
     owned: StreamsAssignment,
-    /// Set when a response was lost. It may have carried an assignment, which the coordinator resends only on a rejoin.
+    /// Whether a heartbeat response was lost. The lost response may have carried an assignment, and the coordinator
+    /// sends that assignment again only if the member rejoins.
     has_missed_response: bool,
     is_assignment_delayed: bool,
     /// When the coordinator first reported that the topology cannot run.
     topology_not_ready_since: Option<Instant>,
     interval: Duration,
     next_heartbeat_at: Instant,
-    /// End of the period of fast heartbeats, during which other members may still hand over tasks.
+    /// The time until which this member uses `FAST_HEARTBEAT_INTERVAL`, because other members may still be handing
+    /// tasks over to it.
     fast_heartbeats_until: Instant,
 }
 
@@ -159,7 +164,8 @@ impl StreamsMembership {
         match self.send_heartbeat(None).await {
             Ok(()) => {
                 self.plan_heartbeat();
-                // A new epoch with the same tasks may mean that one of their topics has more partitions.
+                // Require a rejoin after any epoch change, even if the tasks are the same, because a topic that the
+                // tasks read may have gained partitions.
                 Ok(self.epoch == epoch && self.assigned == self.owned && !self.has_missed_response)
             }
             Err(error) if error.is_retriable() => {
@@ -185,7 +191,7 @@ impl StreamsMembership {
         let frame = self.client.send(&channel, &self.request(LEAVE)).await?;
         let response = frame.decode()?;
         match ErrorCode::from_code(response.error_code) {
-            // The session has already expired or never started.
+            // The member is already out of the group, because its session has expired or it never joined.
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => Ok(()),
             _ => Error::check(self.error_context("leave"), response.error_code, response.error_message.as_deref()),
         }
@@ -204,7 +210,8 @@ impl StreamsMembership {
     }
 
     async fn channel(&mut self) -> Result<Channel, Error> {
-        // The coordinator stays cached only if it is reachable.
+        // Take the coordinator out of the cache, and put it back only after connecting to it. If the connection fails,
+        // the next call looks the coordinator up again.
         let node = match self.coordinator.take() {
             Some(node) => node,
             None => self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?,
@@ -220,7 +227,8 @@ impl StreamsMembership {
         let channel = self.channel().await?;
         let request = self.heartbeat_request(stored);
         self.has_sent_heartbeat = true;
-        // Both fields are restored after a successful response.
+        // Assume the worst until a response arrives: mark the response as missed and clear the cached coordinator. Both
+        // fields are restored after a successful response.
         let before = (std::mem::replace(&mut self.has_missed_response, true), self.coordinator.take());
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
@@ -286,8 +294,8 @@ impl StreamsMembership {
         self.apply_status(response.status.as_deref().unwrap_or_default())
     }
 
-    /// Applies the status list. The coordinator may not yet know a newly created topic, so topology errors are
-    /// tolerated until the API timeout.
+    /// Handles the statuses in a heartbeat response. A status saying that the topology cannot run becomes an error only
+    /// after the API timeout, because the coordinator may not yet know about a newly created topic.
     fn apply_status(&mut self, all: &[response::Status<'_>]) -> Result<(), Error> {
         self.is_assignment_delayed = all.iter().any(|status| status.status_code == ASSIGNMENT_DELAYED);
         let shutdown = all.iter().find(|status| status.status_code == SHUTDOWN_APPLICATION);

@@ -43,7 +43,7 @@ fn fill_partitions(state: &mut State) {
 }
 
 #[tokio::test]
-async fn reads_all_codecs_in_order_despite_small_fetches_and_disconnects() {
+async fn batches_of_every_codec_are_read_in_order_despite_small_fetches_and_disconnects() {
     let prepare = |state: &mut State| {
         fill_partitions(state);
         state.fetches_to_drop = 2;
@@ -61,7 +61,7 @@ async fn reads_all_codecs_in_order_despite_small_fetches_and_disconnects() {
 }
 
 #[tokio::test]
-async fn reads_from_position_inside_batch() {
+async fn consumer_starting_inside_a_batch_skips_the_earlier_records() {
     with_broker(1, fill_partitions, async |client, _| {
         let mut consumer = Consumer::new(client, ConsumerOptions::default());
         consumer.assign(TOPIC, 0, Start::Offset(12)).await.expect("the partition should be assigned");
@@ -149,8 +149,9 @@ async fn flipped_bit_is_reported_as_corruption() {
     .await;
 }
 
-/// A group member cancels polls to send heartbeats, even in the middle of a response: one partition's offset is being
-/// reset while another partition's records have already arrived.
+/// A group member cancels polls in order to send heartbeats, so a poll can be canceled while it is processing a
+/// response. In this test, one partition's records have already arrived while another partition's offset is still being
+/// reset.
 #[tokio::test]
 async fn canceled_poll_loses_no_records() {
     let prepare = |state: &mut State| state.partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
@@ -161,8 +162,8 @@ async fn canceled_poll_loses_no_records() {
         consumer.assign(TOPIC, 1, Start::Offset(9)).await.expect("assigning an out-of-range offset should succeed");
         let mut polled = Vec::new();
         while consumer.position(TOPIC, 0) == Some(0) {
-            // The poll is canceled immediately, unless all responses have already arrived, as can happen on a busy
-            // machine.
+            // The zero timeout cancels the poll immediately. On a busy machine, all responses may already have arrived,
+            // so keep any records that the poll returns.
             if let Ok(records) = tokio::time::timeout(Duration::ZERO, consumer.poll()).await {
                 polled.extend(records.expect("reads"));
             }
@@ -180,7 +181,7 @@ async fn canceled_poll_loses_no_records() {
     .await;
 }
 
-/// Sends a fetch that waits at the current leader, and does not process its response.
+/// Sends a fetch to the current leader and lets it wait there for data. Does not process the response.
 async fn start_pending_fetch(consumer: &mut Consumer, broker: &Broker) {
     let before = broker.state.borrow().fetch_count;
     consumer.start_fetches().await.expect("the leader should be known");
@@ -226,7 +227,8 @@ async fn a_batch_fetched_from_the_old_and_the_new_leader_is_delivered_once() {
     .await;
 }
 
-/// A former leader lacks the newer records and would report the position as out of range, which resets it.
+/// A former leader lacks the newest records. If the consumer fetched from it, that broker would report the position as
+/// out of range, and the consumer would reset its position.
 #[tokio::test]
 async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
     let prepare = |state: &mut State| {
@@ -301,7 +303,7 @@ async fn idle_consumers_share_one_fetch() {
 }
 
 #[test]
-fn fetch_rotation_puts_every_partition_first() {
+fn fetch_rotation_eventually_puts_each_partition_first_in_the_request() {
     let topic = |(name, count): (&'static str, i32)| FetchTopic {
         topic: name.into(),
         partitions: (0..count).map(|partition| FetchPartition { partition, ..FetchPartition::default() }).collect(),

@@ -1,5 +1,5 @@
-//! Record accumulator: collects records into batches and queues them for the sender. A plain structure behind one
-//! briefly held lock.
+//! Record accumulator: collects records into batches and queues them for the sender task. It is a plain data structure,
+//! protected by a single lock that is held only briefly.
 
 use super::{Delivery, ProducerOptions};
 use crate::admin::ProducerDescription;
@@ -86,10 +86,12 @@ pub(super) struct Queue {
     open: Option<Batch>,
     ready: VecDeque<Batch>,
     next_sequence: i32,
-    /// The partition's own producer epoch, once [`Accumulator::bump_epoch_and_resequence`] has raised it.
+    /// A producer epoch that applies only to this partition. `None` until [`Accumulator::bump_epoch_and_resequence`]
+    /// raises the epoch for the partition.
     epoch: Option<ProducerEpoch>,
     pub(super) in_flight: usize,
-    /// Set when a batch must be retried. Nothing is sent until all in-flight batches have completed.
+    /// Set when one of the partition's batches must be retried. No further batch of the partition is sent until all of
+    /// its in-flight batches have completed.
     pub(super) is_recovering: bool,
     pub(super) retry_at: Option<Instant>,
 }
@@ -129,7 +131,8 @@ pub(super) struct Accumulator {
     is_flushing: bool,
     is_closing: bool,
     error: Option<Error>,
-    /// The fatal error, set when no batch can follow the one that failed.
+    /// The error that put the producer in its fatal state. It is set when a batch fails in a way that prevents any
+    /// later batch from being sent.
     fatal_error: Option<Error>,
 }
 
@@ -198,7 +201,8 @@ impl Accumulator {
         if needed > self.options.request_bytes_max {
             let limit = self.options.request_bytes_max;
             let message = format!("a record of {needed} bytes exceeds the limit of {limit} (max.request.size)");
-            // Use the code that a broker would return, as the Java producer does.
+            // Report MESSAGE_TOO_LARGE, the error that a broker would return for this record, as the Java producer
+            // does.
             return Err(Error::broker(message, types::ErrorCode::MessageTooLarge.code(), None));
         }
         if self.buffered_bytes > 0 && self.buffered_bytes + needed > self.options.buffer_bytes {
@@ -227,7 +231,8 @@ impl Accumulator {
         Ok(RecordAppendResult::Appended { delivery, should_wake_sender })
     }
 
-    /// Makes all open and new batches ready without lingering, until nothing is outstanding.
+    /// Starts a flush: until no batch is outstanding, every open or new batch is ready to send without waiting for
+    /// `linger.ms`.
     pub(super) fn flush(&mut self) {
         self.is_flushing = self.outstanding_batches > 0;
     }
@@ -281,7 +286,8 @@ impl Accumulator {
         (ready, next)
     }
 
-    /// Removes the partition's first ready batch for sending, unless it exceeds `size_max`.
+    /// Takes the partition's first ready batch and counts it as in flight. Returns `None` if no batch is ready or the
+    /// first one is larger than `size_max` bytes.
     pub(super) fn take_batch(&mut self, topic: &str, partition: i32, size_max: usize) -> Option<Batch> {
         let queue = self.queue(topic, partition)?;
         if queue.ready.front()?.size() > size_max {
@@ -340,17 +346,20 @@ impl Accumulator {
         waiting.iter().for_each(|batch| self.finish_batch(batch, Err(error.clone())));
     }
 
-    /// Returns whether this in-flight batch may have overtaken an earlier batch of its partition: one that awaits a
-    /// retry or is in flight to the previous leader. That is impossible if it is the oldest batch and the only one in
-    /// flight.
+    /// Returns whether the in-flight `batch` may have reached the leader ahead of an earlier batch of the same
+    /// partition. That can happen if the earlier batch is waiting for a retry or is still in flight to the previous
+    /// leader. It cannot happen if `batch` is the oldest batch and the only one in flight.
     pub(super) fn may_be_out_of_order(&mut self, topic: &str, partition: i32, batch: &Batch) -> bool {
         let waits = |queue: &Queue| queue.ready.front().is_some_and(|first| batch.is_after(first));
         self.queue(topic, partition).is_some_and(|queue| queue.in_flight > 1 || waits(queue))
     }
 
-    /// Bumps the producer epoch for a partition whose leader lacks records before `first`, the only batch in flight
-    /// (KIP-360). `known` is the leader's producer state. Returns `false` and changes nothing if `first` may be in the
-    /// log, since it would be appended twice.
+    /// Bumps a partition's producer epoch and renumbers its pending batches from sequence 0, after the leader has lost
+    /// earlier records (KIP-360).
+    ///
+    /// `first` is the partition's only in-flight batch, and `known` is the producer state that the leader reported.
+    /// Returns `false` and changes nothing if `first` may already be in the leader's log, because renumbering it would
+    /// append it twice.
     pub(super) fn bump_epoch_and_resequence(
         &mut self,
         (topic, partition): (&str, i32),
@@ -364,7 +373,8 @@ impl Accumulator {
         let missing = increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
         let is_missing_records = match known.producer_epoch.cmp(&epoch.into()) {
             Ordering::Less => true,
-            // Sequence numbers wrap, so a leader that is ahead appears to be missing almost 2^31 records.
+            // Sequence numbers wrap around, so a leader that is ahead of `first` appears to be missing almost 2^31
+            // records. Count only a gap in the lower half of the range as missing records.
             Ordering::Equal => (1..i32::MAX / 2).contains(&missing),
             Ordering::Greater => false,
         };
@@ -383,8 +393,8 @@ impl Accumulator {
         self.fatal_error.as_ref()
     }
 
-    /// Fails all unsent batches and prevents retries. Returns whether every accepted record has been appended or is in
-    /// flight.
+    /// Fails all unsent batches and prevents retries. Returns true if no record was dropped, meaning that every record
+    /// the producer accepted has been appended or is still in flight.
     pub(super) fn discard_unsent(&mut self, reason: &Error) -> bool {
         let was_healthy = self.fatal_error.is_none();
         self.fatal_error.get_or_insert_with(|| reason.clone());
@@ -393,8 +403,8 @@ impl Accumulator {
         was_healthy && before == self.outstanding_batches
     }
 
-    /// Resets the error state after a transaction, once nothing is outstanding. Sequence numbers restart if the
-    /// producer ID or epoch changed.
+    /// Clears the error state after a transaction has ended. Call this only when no batch is outstanding. Sequence
+    /// numbers restart at 0 if the producer ID or epoch has changed.
     pub(super) fn reset_after_transaction(&mut self, producer: (ProducerId, ProducerEpoch)) {
         if producer != (self.producer_id, self.producer_epoch) {
             (self.producer_id, self.producer_epoch) = producer;

@@ -1,7 +1,8 @@
 //! Key partitioner, compatible with Kafka's Java clients.
 
-/// Returns the partition for a key: murmur2 with Kafka's seed, without the sign bit, modulo the partition count.
-/// Clients must agree on this to look up or join each other's records.
+/// Returns the partition for a key. As in Kafka's Java client, this is the key's murmur2 hash with the sign bit
+/// cleared, modulo the partition count. All clients must map keys in the same way, or they cannot look up or join each
+/// other's records by key.
 #[must_use]
 pub fn partition_for_key(key: &[u8], partitions: usize) -> i32 {
     let partitions = u32::try_from(partitions.max(1)).unwrap_or(u32::MAX);

@@ -21,7 +21,8 @@ use types::{ErrorCode, Uuid};
 
 /// First Produce version that identifies topics by ID (KIP-516).
 const TOPIC_IDS_MIN_VERSION: i16 = 13;
-/// Timeout for DescribeProducers. The sender serves no other partition while it waits.
+/// The timeout for DescribeProducers. It is short because the sender task cannot send batches for any partition while
+/// it waits for the response.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type ProduceFrame = ResponseFrame<ProduceRequest<'static>>;
@@ -38,7 +39,7 @@ struct PartitionBatch {
 struct ProduceCompletion {
     node: i32,
     batches: Vec<PartitionBatch>,
-    /// `None` with acks=0.
+    /// The Produce response, or `None` with `acks=0`, for which the broker sends no response.
     response: Result<Option<ProduceFrame>, Error>,
 }
 
@@ -55,13 +56,13 @@ pub(super) struct Sender {
     nodes: BTreeMap<i32, Node>,
     completion_rx: CompletionReceiver,
     completion_tx: CompletionSender,
-    /// Batches rejected as out of order although no earlier batch was pending, with the error. At most one per
-    /// partition.
+    /// Batches that the leader rejected as out of order even though no earlier batch was pending, each with the
+    /// leader's error. There is at most one such batch per partition.
     out_of_order: Vec<(PartitionBatch, Error)>,
 }
 
-/// Completions are boxed because a channel reserves space for many items even when empty, and a process may have very
-/// many producers.
+/// Receives the results of Produce requests. The results are boxed to save memory: a channel reserves space for many
+/// items even when it is empty, and a process may have very many producers.
 type CompletionReceiver = mpsc::Receiver<Box<ProduceCompletion>>;
 type CompletionSender = mpsc::Sender<Box<ProduceCompletion>>;
 
@@ -108,9 +109,12 @@ impl Sender {
         }
     }
 
-    /// Recovers from an unclean election, after which the leader lacks acknowledged records and rejects all later
-    /// batches. The Java producer simply bumps the epoch. This one first checks the leader's producer state, because a
-    /// restarted Kafka broker also rejects the retry of an older batch that it has already appended.
+    /// Recovers from an unclean leader election. After such an election the new leader lacks acknowledged records, so
+    /// it rejects all later batches as out of order.
+    ///
+    /// The Java producer simply bumps the producer epoch. This producer first checks the leader's producer state,
+    /// because a restarted Kafka broker also rejects the retry of an older batch that it has already appended. Bumping
+    /// the epoch in that case would duplicate the batch.
     async fn recover_from_data_loss(&self, mut sent: PartitionBatch, rejection: &Error) {
         let recovered = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.describe_producers(&sent)).await {
             Ok(Ok(known)) => {
@@ -137,7 +141,8 @@ impl Sender {
         Admin::new(self.client.clone()).try_describe_producers(&channel, &sent.topic, sent.partition).await
     }
 
-    /// Sends ready batches to every broker below its in-flight limit. Returns when to check again.
+    /// Sends the ready batches to each broker that has fewer requests in flight than the limit. Returns the time at
+    /// which the sender should check for ready batches again.
     async fn send_ready(&mut self) -> Option<Instant> {
         loop {
             let (ready, next) = self.shared.accumulator.lock().ready(Instant::now());
@@ -155,8 +160,8 @@ impl Sender {
         }
     }
 
-    /// Groups the ready partitions by leader. A leaderless partition backs off until the returned time and does not
-    /// block the others.
+    /// Groups the ready partitions by leader. A partition without a leader is left out, so that it does not block other
+    /// partitions. If there is such a partition, also returns the time at which to try it again.
     async fn group_by_leader(
         &mut self,
         ready: Vec<(Arc<str>, i32)>,
@@ -343,7 +348,8 @@ impl BrokerSender {
                     let (node, completed) = (self.node, self.completion_tx.clone());
                     tokio::spawn(async move {
                         let response = in_flight.response().await.map(Some).map_err(Error::from);
-                        // The receiver is dropped only with the producer, and then the result is not needed.
+                        // Ignore a send error. The receiver is dropped only when the producer is dropped, and then
+                        // nobody needs the result.
                         let _ = completed.send(Box::new(ProduceCompletion { node, batches, response })).await;
                     });
                 }

@@ -55,10 +55,11 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
     .await;
 }
 
-/// After a leader change, two batches of a partition can be in flight to different brokers, and the newer one may
-/// complete first. Its out-of-order error is then not fatal. A batch sent on its own cannot have overtaken another.
+/// After a leader change, two batches of a partition can be in flight to different brokers, and the newer batch may
+/// complete first. An out-of-order error for the newer batch is then not fatal. A batch that was the only one pending
+/// cannot have overtaken another batch.
 #[tokio::test]
-async fn batch_may_overtake_earlier_in_flight_batch() {
+async fn batch_is_considered_out_of_order_only_while_an_earlier_batch_may_be_pending() {
     let mut accumulator = Accumulator::new(one_record_batches(), ProducerId(77), ProducerEpoch(0));
     accumulator.set_partitions(TOPIC, 1).expect("the partition count should be accepted");
     for value in [b"a", b"b"] {
@@ -103,7 +104,7 @@ async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
 }
 
 #[tokio::test]
-async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
+async fn non_retriable_error_puts_the_producer_in_a_fatal_state() {
     let prepare = |state: &mut crate::testing::State| {
         state.faults = VecDeque::from([ProduceFault::None, ProduceFault::Code(ErrorCode::TopicAuthorizationFailed)]);
     };
@@ -171,7 +172,7 @@ async fn timed_out_request_is_retried_and_appended_once() {
 }
 
 #[tokio::test]
-async fn leaderless_partition_does_not_block_others() {
+async fn leaderless_partition_does_not_block_sends_to_other_partitions() {
     let prepare = |state: &mut crate::testing::State| state.partitions[0].is_leaderless = true;
     with_broker(2, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("the producer should be created");
@@ -269,7 +270,8 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
     .await;
 }
 
-/// Regression test: the batch was retried forever, because it was mistaken for the earlier batch that awaited a retry.
+/// Regression test: the producer retried a batch forever after OUT_OF_ORDER_SEQUENCE_NUMBER, because it mistook that
+/// batch for an earlier one that was still waiting for a retry.
 #[tokio::test(start_paused = true)]
 async fn persistent_out_of_order_sequence_is_fatal() {
     let out_of_order = ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber);
@@ -297,7 +299,8 @@ async fn producer_continues_after_unclean_election_loses_records() {
         };
         send(0, 3).await;
         let behind = broker.state.borrow().partitions[0].clone();
-        // The second election also loses the entire producer epoch that started after the first.
+        // Each iteration simulates an unclean election by restoring an old copy of the partition. The second one also
+        // loses every record of the producer epoch that started after the first election.
         for lost in [100, 200] {
             send(lost, lost + 4).await;
             broker.state.borrow_mut().partitions[0] = behind.clone();
@@ -311,7 +314,7 @@ async fn producer_continues_after_unclean_election_loses_records() {
 /// Kafka's producer snapshots keep only a producer's last batch, so a restarted broker rejects the retry of an earlier
 /// one.
 #[tokio::test]
-async fn out_of_order_batch_already_in_log_is_not_duplicated() {
+async fn retried_batch_rejected_as_out_of_order_is_not_appended_twice() {
     let prepare = |state: &mut crate::testing::State| {
         state.faults =
             VecDeque::from([ProduceFault::CloseAfterAppend, ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber)]);

@@ -26,10 +26,10 @@ use std::sync::Arc;
 use tokio::time::Duration;
 use types::{ProducerEpoch, ProducerId};
 
-/// The feature that selects the protocol, and the first level at which partitions are added implicitly.
+/// The name of the cluster feature whose finalized level selects the transaction protocol.
 const FEATURE: &str = "transaction.version";
 const TRANSACTION_V2_LEVEL: i16 = 2;
-/// The last version of each request in the older protocol.
+/// The highest API versions that the transaction protocol before KIP-890 (transaction version 1) may use.
 const TV1_PRODUCE_VERSION: i16 = 11;
 const TV1_ADD_PARTITIONS_VERSION: i16 = 3;
 const TV1_END_TXN_VERSION: i16 = 4;
@@ -57,7 +57,8 @@ struct State {
     /// The cached node ID of the coordinator.
     coordinator: Option<i32>,
     is_open: bool,
-    /// Whether the coordinator may know of the transaction, so that EndTxn is required.
+    /// Whether the coordinator may already consider the transaction ongoing. If so, the producer must send EndTxn to
+    /// finish it.
     is_started: bool,
     /// The partitions already added with AddPartitionsToTxn (older protocol only).
     partitions: BTreeSet<(Arc<str>, i32)>,
@@ -103,7 +104,8 @@ impl Transactions {
         if self.is_transaction_v2 { i16::MAX } else { TV1_PRODUCE_VERSION }
     }
 
-    /// Returns whether EndTxn leaves the epoch unchanged, so that a sequence gap requires an explicit epoch bump.
+    /// Returns whether the producer must bump its epoch explicitly after a gap in its sequence numbers. This is the
+    /// case before KIP-890, where EndTxn leaves the epoch unchanged.
     pub(super) fn needs_explicit_epoch_bump(&self) -> bool {
         !self.is_transaction_v2
     }
@@ -117,7 +119,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Records that data is about to be added to the transaction. Fails if none is open.
+    /// Notes that records or offsets are about to be added to the current transaction. Fails if no transaction is open.
     pub(super) fn join(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         if !state.is_open {
@@ -296,7 +298,7 @@ impl Transactions {
         newest: i16,
         request: impl FnOnce(i16) -> R,
     ) -> Result<ResponseFrame<R>, Error> {
-        // The coordinator stays cached only if it responds.
+        // Take the coordinator out of the cache, so that it is looked up again if it does not respond to this request.
         let known = self.state.lock().coordinator.take();
         let node = match known {
             Some(node) => node,

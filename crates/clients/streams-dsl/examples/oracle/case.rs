@@ -20,7 +20,7 @@ use thalweg_streams_dsl::{
     TimeWindowedKStream, TimeWindows, Topology, Windowed, Windows,
 };
 
-/// The result of a step.
+/// The stream, table or other DSL object that one step of a test case produces.
 enum StepOutput {
     Stream(KStream<String, NullableString>),
     NumberStream(KStream<String, Option<i64>>),
@@ -47,7 +47,7 @@ struct OutputFormat {
     is_number: bool,
 }
 
-/// A fault to inject while a case runs. It must not affect the result.
+/// A fault to inject while a test case runs. The output of the test case must be the same with and without the fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InjectedFault {
     /// No fault.
@@ -326,7 +326,7 @@ impl StepBuilder<'_> {
     }
 }
 
-/// Numbers each key's events, and emits the count per key on punctuation.
+/// A processor that assigns consecutive numbers to the events of each key, and emits each key's count on punctuation.
 struct NumberingProcessor {
     counts: KeyValueStore<String, i64>,
     schedule: Option<Schedule>,

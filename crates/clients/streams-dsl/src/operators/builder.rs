@@ -60,8 +60,9 @@ impl Materialized {
         Materialized::default()
     }
 
-    /// Uses a generated name, as Kafka Streams does when an unnamed `Materialized` is passed. A count then advances the
-    /// counter for generated names twice.
+    /// Uses a generated store name, as Kafka Streams does when it is passed a `Materialized` without a name. In that
+    /// case a `count` operator consumes two numbers from the name counter instead of one, which affects the names of
+    /// later operators.
     #[must_use]
     pub fn with_serdes() -> Materialized {
         Materialized { name: None, count_skips_name_index: true }
@@ -72,7 +73,8 @@ impl Materialized {
         self.name.clone().unwrap_or_else(|| graph.generate_name(&format!("{prefix}STATE-STORE-")))
     }
 
-    /// Returns the store name for a count, which may advance the counter for generated names an extra time.
+    /// Returns the store name for a `count` operator. To match the names in Kafka Streams, this may skip one number in
+    /// the counter for generated names.
     pub(crate) fn count_store_name(&self, graph: &mut Graph, prefix: &str) -> String {
         if self.count_skips_name_index {
             graph.generate_name(prefix);
@@ -230,7 +232,8 @@ impl StreamsBuilder {
     }
 }
 
-/// Returns the pseudo topic name of a pattern. It cannot collide, because topic names have no slashes.
+/// Returns the placeholder topic name that represents a regex subscription. It contains slashes, which are illegal in
+/// topic names, so it cannot collide with a real topic.
 pub(crate) fn pattern_topic_name(pattern: &str) -> String {
     format!("/{pattern}/")
 }

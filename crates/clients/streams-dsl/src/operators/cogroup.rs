@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Grouped streams, each with its aggregator for a shared aggregate.
+/// Several grouped streams that update one shared aggregate per key. Each stream has its own aggregator function.
 pub struct CogroupedKStream<K, A> {
     graph: Rc<RefCell<Graph>>,
     keys: SharedKeyCodec<K>,
@@ -37,7 +37,7 @@ pub struct SessionWindowedCogroupedKStream<K, A> {
 
 type Initializer<A> = Arc<dyn Fn() -> Option<A> + Send + Sync>;
 
-/// The store of the shared aggregate.
+/// The state store that holds the aggregate shared by all streams of a cogroup.
 enum CogroupStore<'a, K, A> {
     Rows(&'a KeyValueState<K, A>, &'a Rc<AggregatedTable<K, A>>),
     Windows(&'a WindowTable<K, A>),
@@ -45,10 +45,11 @@ enum CogroupStore<'a, K, A> {
 
 /// A grouped stream with its value type erased.
 trait Member<K, A> {
-    /// Repartitions if necessary. Returns the operator to attach the aggregation to, and its sources.
+    /// Repartitions the stream if its key was changed. Returns the operator that the aggregation should read from, and
+    /// the names of that operator's source nodes.
     fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
 
-    /// Adds this stream's aggregation downstream of `above`.
+    /// Adds the operator that aggregates this stream, as a child of the operator `above`.
     fn add(
         &self,
         graph: &mut Graph,
@@ -140,8 +141,8 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         windows.downstream_table(&self.graph, operator, name.clone(), BTreeSet::from([name]))
     }
 
-    /// Connects all streams to the aggregate. Returns the merge operator that emits all row changes, and its name. `R`
-    /// is the key type of those rows.
+    /// Adds an aggregation operator for each stream, and a merge operator that forwards the row changes from all of
+    /// them. Returns the merge operator's index and name. `R` is the key type of the result rows.
     fn merge_aggregations<R: 'static>(
         &self,
         graph: &mut Graph,

@@ -1,8 +1,9 @@
-//! Foreign-key joins of two tables: each left row references a row of the right table.
+//! Foreign-key joins of two tables, where each row of the left table references a row of the right table.
 //!
-//! The two rows may be in different partitions. A left row therefore subscribes to its foreign key through one topic
-//! and receives the right row through a response topic, both initially and whenever it changes. A response applies only
-//! if the left row is unchanged since it subscribed, which is checked with a hash.
+//! The two rows may be in different partitions, so the join uses two internal topics. A left row subscribes to its
+//! foreign key through the subscription topic. The right row is sent back through the response topic, immediately and
+//! then whenever it changes. Each response carries a hash of the left row, and is ignored if that row has changed since
+//! it subscribed.
 
 use crate::datum::{Datum, DeserializationError, Key, SharedKeyCodec, Value};
 use crate::error::TaskError;
@@ -27,7 +28,8 @@ type Joiner<A, B, R> = Arc<dyn Fn(&A, Option<&B>) -> Option<R> + Send + Sync>;
 type ForeignKeyExtractor<K, A, F> = Arc<dyn Fn(&K, &A) -> Option<F> + Send + Sync>;
 
 impl<K: Key, A: Datum> KTable<K, A> {
-    /// Joins each row with the row of `other` whose key `foreign_key` returns. Rows without a match are omitted.
+    /// Joins each row with a row of `other`. `foreign_key` returns the key to look up in `other`. Rows without a match
+    /// are omitted.
     #[must_use]
     pub fn join_foreign_key<F: Datum, S: Value<NonNull = F>, B: Datum, R: Value>(
         &self,
@@ -44,7 +46,8 @@ impl<K: Key, A: Datum> KTable<K, A> {
         )
     }
 
-    /// Joins each row with the row of `other` whose key `foreign_key` returns, or with `None` if there is no match.
+    /// Joins each row with a row of `other`, or with `None` if there is no match. `foreign_key` returns the key to look
+    /// up in `other`.
     #[must_use]
     pub fn left_join_foreign_key<F: Datum, S: Value<NonNull = F>, B: Datum, R: Value>(
         &self,
@@ -105,8 +108,8 @@ impl<K: Key, A: Datum> KTable<K, A> {
         KTable::new(&self.graph, operator, names.result, sources, self.keys.clone(), table)
     }
 
-    /// Adds the operators that subscribe left rows to their foreign keys, up to the source node of the subscription
-    /// topic.
+    /// Adds the sending half of a foreign-key join: the operators that write a subscription for each left row to the
+    /// subscription topic, and the source node that reads that topic.
     fn send<F: Datum>(
         &self,
         graph: &mut Graph,

@@ -24,7 +24,8 @@ pub struct KGroupedStream<K, V> {
     pub(crate) stream: KStream<K, V>,
     /// The explicit name of the repartition topic, if any.
     topic: Option<String>,
-    /// The repartition operator, reused if the topic has an explicit name.
+    /// The operator that repartitions this stream, once it exists. Later aggregations reuse it if the repartition topic
+    /// has an explicit name.
     repartition_node: Rc<Cell<Option<usize>>>,
     explicit_name: Option<String>,
 }
@@ -154,7 +155,8 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         KTable::new(&self.stream.graph, operator, name, sources, self.stream.keys.clone(), table)
     }
 
-    /// Repartitions if the key was changed. Returns the operator to attach an aggregation to, and its sources.
+    /// Repartitions the stream if its key was changed. Returns the operator that an aggregation should read from, and
+    /// the names of that operator's source nodes.
     pub(crate) fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
         let stream = &self.stream;
         if !stream.repartition_required {
@@ -224,7 +226,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
         let (was, at) = self.rows.row(context, &row)?.unzip();
         // The result has the maximum timestamp of its inputs, not that of the last one to arrive.
         let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
-        // As in Kafka Streams, a key's first result reports the initial value as the old value.
+        // If the key has no aggregate yet, report the initializer's value as the old value, as Kafka Streams does.
         let was = was.or_else(|| (self.functions.start)());
         let old = if self.sends_old_values { was.clone() } else { None };
         let new = (self.functions.add)(key, value, was);
@@ -372,8 +374,8 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     }
 }
 
-/// Forwards one change if a row keeps its grouping key. Otherwise removes it from the old key and then adds it to the
-/// new one.
+/// Regroups the changes of a table by a new key. If a row's grouping key is unchanged, forwards a single change.
+/// Otherwise forwards a removal for the old grouping key, followed by an addition for the new one.
 fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNull = K>>(
     context: &mut Context<'_>,
     change: Change<'_, K0, V0>,
@@ -430,8 +432,8 @@ fn add_repartition_topic<K: Datum, V: Datum>(
     })
 }
 
-/// Encodes a change in the Kafka Streams format: either one value and a byte that marks it as old or new, or both
-/// values prefixed by the new one's length.
+/// Encodes a table change in the Kafka Streams format. A change with only one value is encoded as that value and a byte
+/// that marks it as old or new. A change with both values is prefixed with the length of the new value.
 fn encode_change<V: Datum>(new: Option<&V>, old: Option<&V>, bytes: &mut Vec<u8>) {
     match (new, old) {
         (Some(new), Some(old)) => {

@@ -43,9 +43,10 @@ pub struct KStream<K, V> {
     /// The upstream source nodes, whose topics must be co-partitioned for a join.
     pub(crate) sources: BTreeSet<String>,
     pub(crate) keys: SharedKeyCodec<K>,
-    /// Whether the key was changed, so that a stateful operator or join must repartition first.
+    /// Whether an upstream operator changed the key. If so, the stream must be repartitioned before a join or a
+    /// stateful operator.
     pub(crate) repartition_required: bool,
-    /// The repartition operator shared by joins, once it exists.
+    /// The operator that repartitions this stream, once a join has created it. Later joins of this stream reuse it.
     repartition_node: Rc<Cell<Option<usize>>>,
     /// The name of the next operator, if one was given.
     pub(crate) explicit_name: Option<String>,
@@ -371,7 +372,8 @@ impl<K: Key, V: Value> KStream<K, V> {
         let prefix = topic.unwrap_or(&self.name);
         let names = RepartitionNodes::name(&mut graph, prefix);
         let source = names.source.clone();
-        // A stream that is joined twice uses one topic, but Kafka Streams generates node names for both joins.
+        // If a stream is joined twice, both joins share one repartition topic. Kafka Streams still generates node names
+        // for the second join, so this code does too.
         let operator = match self.repartition_node.get() {
             Some(operator) if topic.is_none() => operator,
             _ => names.add::<K, V>(&mut graph, self.operator, &self.keys),
@@ -436,7 +438,7 @@ pub(crate) fn sink<K: 'static, V: Value>(
     })
 }
 
-/// The names of a repartition topic and the nodes around it.
+/// The names of a repartition topic and of its filter, sink and source nodes.
 pub(crate) struct RepartitionNodes {
     topic: usize,
     sink: String,
@@ -456,7 +458,7 @@ impl RepartitionNodes {
         RepartitionNodes { topic: graph.topic(&topic, true), sink, filter, source }
     }
 
-    /// Adds the operator that writes to the topic and reads it back.
+    /// Adds the operator that writes records to the repartition topic and reads them back.
     pub(crate) fn add<K: 'static, V: Value>(self, graph: &mut Graph, above: usize, keys: &SharedKeyCodec<K>) -> usize {
         let (RepartitionNodes { topic, sink: sink_name, filter, source }, keys) = (self, keys.clone());
         graph.add(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut Writer<'_>| {

@@ -14,10 +14,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use types::Timestamp;
 
-/// Build-time interface to the table upstream of an operator.
+/// The interface through which an operator configures and reads its input table while the topology is being built.
 pub(crate) trait UpstreamTable<K, V> {
-    /// Requests that changes include the old value. Without `force`, a table that has no store returns `false` and is
-    /// not materialized.
+    /// Asks the table to include the old value in each change that it emits. If the table has no store and `force` is
+    /// false, returns `false` instead of materializing the table.
     fn enable_old_values(&self, force: bool) -> bool;
 
     /// Returns a view of the rows for a join, materializing the table if necessary.
@@ -256,7 +256,8 @@ struct DerivedTable<K, V, R> {
     upstream: Rc<dyn UpstreamTable<K, V>>,
     map: RowMapper<K, V, R>,
     rows: RefCell<Option<KeyValueState<K, R>>>,
-    /// The store's index, which remains available after `rows` is taken to build the topology.
+    /// The index of the table's store. It is kept separately because `rows` is moved out when the topology is built,
+    /// and the index is still needed afterwards.
     store: Cell<Option<usize>>,
     sends_old_values: Cell<bool>,
 }
@@ -316,7 +317,7 @@ impl<K: Send + Sync, V, R> View<K, R> for DerivedView<K, V, R> {
     }
 }
 
-/// The optional store of a table.
+/// The state store of a table that may or may not be materialized.
 pub(crate) struct OptionalTableStore<K, V> {
     pub(crate) rows: Option<KeyValueState<K, V>>,
     pub(crate) sends_old_values: bool,

@@ -156,7 +156,7 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
         Timestamp(self.context.clocks[STREAM_TIME])
     }
 
-    /// Returns the wall-clock time at which the task was called.
+    /// Returns the wall-clock time that the application passed to the task for the current record or punctuation.
     #[must_use]
     pub fn wall_clock_time(&self) -> Timestamp {
         self.context.wall_clock

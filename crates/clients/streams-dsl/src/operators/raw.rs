@@ -1,4 +1,5 @@
-//! Events whose schema is known only at run time, such as one entered by a user, and has no Rust type.
+//! Decodes events that have no Rust type because their schema is known only at run time, for example a schema entered
+//! by a user.
 
 use crate::datum::{Datum, default_key_codec};
 use crate::error::TaskError;

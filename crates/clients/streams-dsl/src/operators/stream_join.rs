@@ -153,7 +153,8 @@ impl<K: Key, A: Value> KStream<K, A> {
 /// The names of a join's nodes and stores, in the order in which Kafka Streams numbers them.
 struct Names {
     windowed_nodes: [String; 2],
-    /// The generated names of the join nodes. The stores are named after these even if the join has an explicit name.
+    /// The auto-generated names of the two join nodes. The join's store names are derived from them, even if the user
+    /// named the join explicitly.
     generated_names: [String; 2],
     join_nodes: [String; 2],
     merge_node: String,
@@ -200,11 +201,12 @@ struct JoinStores {
     left: JoinWindowStore,
     right: JoinWindowStore,
     unmatched: Option<OuterJoinStore>,
-    /// Index of the task clock that tracks the highest timestamp of either stream.
+    /// Index of the entry in `Context::clocks` that holds the highest timestamp seen on either stream.
     stream_time_clock: usize,
 }
 
-/// A store of events by key and timestamp. A sequence number distinguishes events that share both.
+/// A store of events, keyed by record key and timestamp. A sequence number distinguishes events that have the same key
+/// and the same timestamp.
 #[derive(Clone, Copy)]
 struct JoinWindowStore {
     rows: Segments,
@@ -219,8 +221,8 @@ impl std::ops::Deref for JoinWindowStore {
     }
 }
 
-/// Adds the node that stores one side's events. It forwards each event before storing it, so that a self-join does not
-/// find it.
+/// Adds the node that stores the events of one side of a join. The node forwards each event before storing it, so that
+/// in a self-join the forwarded event does not find itself in the store.
 fn add_window_store_node<K: Key, V: Value>(
     graph: &mut Graph,
     above: usize,
@@ -241,7 +243,8 @@ fn add_window_store_node<K: Key, V: Value>(
                     value.encode(&mut bytes);
                     (&[][..], &bytes[..])
                 });
-                // Kafka Streams numbers events from 1, including those with null values, which it does not store.
+                // Match the sequence numbers of Kafka Streams: they start at 1, and an event with a null value uses up
+                // a number even though it is not stored.
                 let number = (context.clocks[store.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
                 context.clocks[store.sequence_counter] = number;
                 let number = (number as u32).to_be_bytes();
@@ -254,17 +257,18 @@ fn add_window_store_node<K: Key, V: Value>(
     });
 }
 
-/// Store of unmatched events, keyed by timestamp, side and key. Each row lists all events with that key in the Kafka
-/// Streams list format.
+/// Stores the events of a left or outer join that have no match yet. The row key is the timestamp, the join side and
+/// the record key. The row value lists all such events, in the Kafka Streams list format.
 #[derive(Clone, Copy)]
 struct OuterJoinStore {
     store: usize,
     changelog: usize,
-    /// Index of the task clock that holds the timestamp of a waiting event, before which nothing can expire. The clock
-    /// is [`UNKNOWN`] if no event is waiting and after a restart.
+    /// Index of the entry in `Context::clocks` that holds the timestamp of an unmatched event. The store is not scanned
+    /// for expired events until that event has expired. The entry is [`UNKNOWN`] if the store is empty, and after a
+    /// restart.
     ///
-    /// As in Kafka Streams, a scan sets it to the timestamp of the last event scanned, so other events may wait longer
-    /// than necessary.
+    /// As in Kafka Streams, a scan sets the entry to the timestamp of the last event scanned, so other events may be
+    /// emitted later than necessary.
     oldest_time_clock: usize,
 }
 
@@ -310,7 +314,8 @@ impl OuterJoinStore {
     }
 }
 
-/// Returns the values of a list, without the byte that marks the side.
+/// Iterates over the event values in a serialized list of unmatched events, stripping the leading byte that identifies
+/// each value's join side.
 fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = &list[5..];
     std::iter::from_fn(move || {
@@ -329,7 +334,7 @@ struct JoinSide<K, M: Value, O: Value, R> {
     stream_time_clock: usize,
     is_left: bool,
     emits_unmatched: bool,
-    /// How much earlier and later a match may be, in milliseconds.
+    /// How many milliseconds before and after an event's timestamp a matching event of the other stream may be.
     span: (i64, i64),
     windows: JoinWindows,
     keys: SharedKeyCodec<K>,
@@ -419,7 +424,8 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
             if at + wait_ms + grace_ms >= now {
                 is_open[usize::from(is_left)] = true;
                 if is_open == [true; 2] && values(&list).nth(1).is_some() {
-                    // Kafka Streams checks each value of a row, so it would stop at this row's second value.
+                    // Both sides have now reached an open window. Kafka Streams checks for that before each value
+                    // rather than before each row, so it would stop at this row's second value. Stop here to match it.
                     break;
                 }
             } else {

@@ -155,7 +155,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         join: Joiner<A::NonNull, B, R>,
     ) -> KStream<K, R> {
         let mut graph = self.graph.borrow_mut();
-        // Kafka Streams uses this name for the inner join too.
+        // Kafka Streams uses the `KSTREAM-LEFTJOIN-` prefix for inner joins with a global table too.
         let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-LEFTJOIN-");
         let traits = OperatorProperties { keeps_null_keys: is_left, ..OperatorProperties::default() };
         let (view, select) = (table.view.clone(), Arc::new(select));

@@ -36,7 +36,8 @@ pub struct Suppressed {
 }
 
 impl Suppressed {
-    /// Buffers a row's changes until stream time is `limit` past the first one, and then emits only the latest.
+    /// Buffers the changes to a row until stream time is `limit` past the first buffered change, and then emits only
+    /// the latest change.
     #[must_use]
     pub fn until_time_limit(limit: Duration) -> Suppressed {
         Suppressed { wait_ms: millis(limit), records_max: i64::MAX, bytes_max: i64::MAX }
@@ -55,7 +56,8 @@ impl Suppressed {
     }
 }
 
-/// Returns the time by which a key's changes are ordered, in place of their own timestamps.
+/// A function that derives from a key the time by which its buffered changes are ordered. That time is used instead of
+/// the changes' own timestamps.
 type BufferTimeFn<K> = fn(&K) -> Timestamp;
 
 impl<K: Key, V: Datum> KTable<K, V> {
@@ -119,7 +121,7 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
 #[derive(Clone, Copy)]
 struct Buffer {
     store: usize,
-    /// Index of the task clock that tracks the highest timestamp of a change.
+    /// Index of the entry in `Context::clocks` that holds the highest timestamp of any change received.
     stream_time_clock: usize,
 }
 
@@ -231,7 +233,8 @@ fn size(key: &[u8], buffered: &BufferedChange) -> i64 {
 }
 
 impl<K: 'static, V: Datum> Suppressor<K, V> {
-    /// Emits the changes up to `until`, and then the oldest ones while the buffer exceeds its limits.
+    /// Emits the buffered changes that are due by `until`. Then keeps emitting the oldest changes until the buffer is
+    /// within its size limits.
     fn emit_due(&self, context: &mut Context<'_>, until: i64) -> ProcessResult {
         let store = self.buffer.store;
         while let Some((row, value)) =
@@ -254,7 +257,8 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
     }
 
     fn forward(&self, context: &mut Context<'_>, key: &[u8], buffered: &BufferedChange) -> ProcessResult {
-        // Downstream operators never saw a window that was deleted before it closed.
+        // Do not emit a tombstone for a window that was deleted before it closed, because downstream operators never
+        // saw that window.
         if buffered.new.is_none() && self.buffer_time.is_some() {
             return Ok(());
         }
@@ -272,7 +276,7 @@ pub(crate) fn flush(spec: &StoreSpec, rows: &Rows, output: &mut Output, partitio
     if spec.kind != StoreKind::Suppressed {
         return;
     }
-    // The format version.
+    // The `v` header holds the version of the changelog record format.
     let version = Headers(vec![("v".to_owned(), Some(vec![3]))]);
     for (row, time) in rows.uncommitted_from(&[0]).take_while(|(row, _)| row[0] == 0) {
         let key = &row[1..];
@@ -285,7 +289,7 @@ pub(crate) fn flush(spec: &StoreSpec, rows: &Rows, output: &mut Output, partitio
     }
 }
 
-/// The table as downstream operators see it, without the buffered changes.
+/// A view of a suppressed table as downstream operators see it, which excludes changes that are still buffered.
 struct SuppressedTable<K, V> {
     upstream: Rc<dyn UpstreamTable<K, V>>,
     buffer: Buffer,

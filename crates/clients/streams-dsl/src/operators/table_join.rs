@@ -187,7 +187,7 @@ struct JoinSide<K, M, O, R> {
     join: Joiner<M, O, R>,
     /// Whether a result requires a row in the other table.
     requires_other_row: bool,
-    /// Whether the other table's row produces a result without a row on this side.
+    /// Whether a row in the other table produces a join result even if this side has no row with that key.
     emits_unmatched_other: bool,
     /// Whether to ignore out-of-order updates of a versioned table.
     skip_out_of_order: bool,
@@ -203,7 +203,8 @@ impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R>
         }
         let row = self.other.get(context, change.key)?;
         let other = row.as_ref().map(|(value, _)| value);
-        // As in Kafka Streams, deleting an already deleted result emits another tombstone.
+        // Skip the change only if it cannot involve a join result. As in Kafka Streams, deleting a result that was
+        // already deleted still emits another tombstone.
         if other.is_none() && (self.requires_other_row || change.new.is_none() && change.old.is_none()) {
             return Ok(());
         }

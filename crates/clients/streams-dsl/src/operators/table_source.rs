@@ -47,7 +47,7 @@ impl<K: Key, V: Datum> SourceTable<K, V> {
         }
     }
 
-    /// Writes the node that processes events of type `E`.
+    /// Adds to the topology the node that turns events with value type `E` into table rows.
     pub(crate) fn write<E: Value<NonNull = V>>(&self, writer: &mut Writer<'_>, name: &str, parents: &[String]) {
         let (table_store, sends_old_values) =
             (self.is_stored.get().then(|| self.table_store.clone()), self.sends_old_values.get());
@@ -103,7 +103,8 @@ impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSour
             Some(SourceTableStore::Rows(rows)) => {
                 let row = rows.key(key);
                 let old = if self.sends_old_values { rows.row(context, &row)? } else { None };
-                // An out-of-order update replaces a newer row, as in Kafka Streams.
+                // This store is not versioned, so an out-of-order update overwrites a row that has a newer timestamp,
+                // as in Kafka Streams.
                 rows.set(context, &row, new, timestamp);
                 let old = old.as_ref().map(|(old, _)| old);
                 let change = Change { key, new, old, is_latest: true, timestamp, headers };

@@ -260,7 +260,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         WindowTable { windowing, emit, grace_ms, keys, rows, table }
     }
 
-    /// Adds an operator that aggregates the events from `above` into their windows.
+    /// Adds an operator that aggregates the events of the parent operator `above` into their windows.
     pub(crate) fn add_aggregation<V: Value>(
         &self,
         graph: &mut Graph,
@@ -329,9 +329,10 @@ pub(crate) struct WindowAggregateParts<K, V, A> {
     pub(crate) keys: SharedKeyCodec<K>,
     pub(crate) functions: AggregateFunctions<K, V, A>,
     pub(crate) emit: EmitStrategy,
-    /// Index of the task clock that tracks the highest event timestamp.
+    /// Index of the entry in `Context::clocks` that holds the highest event timestamp seen.
     pub(crate) stream_time_clock: usize,
-    /// Index of the task clock that tracks the time up to which closed windows have been emitted (emit-on-close only).
+    /// Index of the entry in `Context::clocks` that holds the time up to which closed windows have been emitted. Used
+    /// only if results are emitted when a window closes.
     pub(crate) emitted_clock: usize,
     pub(crate) sends_old_values: bool,
 }
@@ -370,7 +371,8 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
         bytes
     }
 
-    /// Adds an event to a window and emits the result, unless results are emitted on close.
+    /// Adds an event to a window's aggregate. Emits the new aggregate immediately, unless the emit strategy is
+    /// `OnWindowClose`.
     pub(crate) fn update(
         &self,
         context: &mut Context<'_>,
@@ -416,7 +418,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
         }
     }
 
-    /// Emits a row change, unless results are emitted on close.
+    /// Emits a change to a window's aggregate. Emits nothing if the emit strategy is `OnWindowClose`.
     pub(crate) fn emit_update(
         &self,
         context: &mut Context<'_>,
@@ -433,7 +435,8 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
 
     /// Emits the final results of the closed windows that start between `first` and `last`.
     ///
-    /// The results have no headers: they do not inherit those of the event that closed them.
+    /// The results have no headers. In particular, they do not inherit the headers of the event that caused the windows
+    /// to close.
     pub(crate) fn emit_closed_windows(
         &self,
         context: &mut Context<'_>,

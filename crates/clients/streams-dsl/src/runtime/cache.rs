@@ -23,7 +23,7 @@ pub(crate) struct Cache {
 /// The changes of one store.
 #[derive(Default)]
 struct StoreCache {
-    /// The index of each row in `pending`. Both have the rows in the same order.
+    /// Maps each row key to its index in `pending`. This map and `pending` list the rows in the same order.
     indexes: RowMap,
     pending: Vec<PendingChange>,
 }
@@ -39,7 +39,7 @@ struct PendingChange {
     /// Whether the row existed before its first cached change.
     existed_before: bool,
     sequence: u64,
-    /// A [`CachedChange`] with the row's types, set once the operator has emitted the change.
+    /// The type-erased [`CachedChange`] for this row. It is `None` until the operator emits the change.
     change: Option<Box<dyn AnyCachedChange>>,
 }
 
@@ -89,7 +89,8 @@ impl Cache {
         self.stores.clear();
     }
 
-    /// Records that a row is about to change. `exists` is called only for the row's first change.
+    /// Notes in the cache that a row is about to change. `exists` reports whether the row is currently in the store,
+    /// and is called only on the row's first cached change.
     pub(crate) fn track_row(&mut self, store: usize, row: &[u8], exists: impl FnOnce() -> bool) {
         let StoreCache { indexes, pending } = self.stores.entry(store).or_default();
         if indexes.get(row).is_none() {
@@ -99,7 +100,8 @@ impl Cache {
     }
 }
 
-/// Flushes all cached changes and those they cause, store by store, and in arrival order within a store.
+/// Flushes all cached changes, including further changes that the flush causes downstream. Stores are flushed one at a
+/// time, each in the order in which its changes arrived.
 pub(crate) fn flush_all(context: &mut Context<'_>) -> ProcessResult {
     while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
         let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.pending).collect();
@@ -136,7 +138,8 @@ impl<K: Key, V: Datum> ChangeForwarder<K, V> {
         let previous = waiting.change.take().map(|before| before as Box<dyn Any>);
         let old = match previous.map(|before| before.downcast::<CachedChange<K, V>>()) {
             Some(Ok(before)) => before.old,
-            // A new row has no old value: downstream operators never saw the row or its initial aggregate.
+            // This is the row's first cached change. If the row is new, report no old value, because downstream
+            // operators have seen neither the row nor its initial aggregate.
             _ => change.old.filter(|_| waiting.existed_before).cloned(),
         };
         let Change { key, new, timestamp, headers, .. } = change;

@@ -6,11 +6,11 @@ use crate::runtime::state::{Segments, split_row_key};
 /// How a store's rows are derived from its changelog records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ChangelogFormat {
-    /// The row is the record's timestamp followed by its value.
+    /// The stored value is the changelog record's timestamp followed by the record's value.
     Timestamped,
-    /// The row is the record's value.
+    /// The stored value is the changelog record's value, unchanged.
     Plain,
-    /// The row is a version at the record's timestamp.
+    /// Each changelog record is stored as one version of its key, valid from the record's timestamp.
     Versions {
         observed_time_clock: usize,
     },
@@ -22,11 +22,13 @@ pub(crate) enum ChangelogFormat {
 /// The suffix of a windowed changelog key, and how the value is stored.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum WindowChangelogFormat {
-    /// Window start and a sequence number of 0. The stored value is prefixed with the record's timestamp.
+    /// The changelog key ends with the window start and a sequence number of 0. The stored value is prefixed with the
+    /// record's timestamp.
     Windows,
-    /// Session end and start.
+    /// The changelog key ends with the session's end time followed by its start time.
     Sessions,
-    /// Timestamp and sequence number. The `sequence_clock` clock holds the last sequence number.
+    /// The changelog key ends with the event's timestamp and a sequence number. `sequence_clock` is the index of the
+    /// entry in `Context::clocks` that holds the last sequence number used.
     Events { sequence_clock: usize },
 }
 

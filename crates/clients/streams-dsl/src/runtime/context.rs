@@ -58,7 +58,7 @@ impl Context<'_> {
         self.stores[store].as_mut().expect("a task has the stores that its operators are connected to")
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`ChangeForwarder::emit`].
+    /// Sets or deletes a row. The caller must then emit the change with [`ChangeForwarder::emit`].
     pub(crate) fn set(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
         let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
@@ -72,7 +72,8 @@ impl Context<'_> {
         self.origin.topic.map_or("", |topic| &self.topics[topic])
     }
 
-    /// Runs `work` for a buffered record with its original topic and offset as the origin.
+    /// Runs `work` for a record that was buffered earlier. While it runs, the context reports that record's original
+    /// topic and offset.
     pub(crate) fn with_origin(
         &mut self,
         buffered: &BufferedChange,
@@ -85,7 +86,7 @@ impl Context<'_> {
         outcome
     }
 
-    /// Advances a clock, never backwards, and returns its new value.
+    /// Raises the tracked timestamp at index `clock` to `to`, unless it is already higher. Returns the resulting value.
     pub(crate) fn advance_clock(&mut self, clock: usize, to: Timestamp) -> i64 {
         self.clocks[clock] = self.clocks[clock].max(to.0);
         self.clocks[clock]
@@ -96,7 +97,8 @@ impl Context<'_> {
         *self.dropped_records += 1;
     }
 
-    /// Returns the envelope for a changelog record, which goes to this task's partition of the changelog.
+    /// Returns the destination, timestamp and headers for a changelog record. The destination is this task's partition
+    /// of the changelog topic.
     pub(crate) fn change<'a>(&self, topic: usize, timestamp: Timestamp, headers: &'a Headers) -> Envelope<'a> {
         Envelope { topic, partition: Some(self.partition), timestamp, headers }
     }
@@ -163,7 +165,8 @@ impl AnyOperator {
 }
 
 impl Context<'_> {
-    /// Takes an operator out of its slot, runs `work`, and puts it back.
+    /// Calls `work` on an operator, which is temporarily moved out of the task's operator list so that both can be
+    /// borrowed mutably.
     fn with_operator(
         &mut self,
         slot: usize,
@@ -263,7 +266,8 @@ pub(crate) fn change_operator<K: 'static, V: 'static>(
     AnyOperator::from_change_operator(ClosureOperator(take))
 }
 
-/// Index of the stream-time clock: the highest timestamp that a task has processed.
+/// Index of the entry in `Context::clocks` that holds the stream time, which is the highest timestamp that the task has
+/// processed.
 pub(crate) const STREAM_TIME: usize = 0;
 
 /// A scheduled call to a processor.

@@ -1,9 +1,10 @@
-//! The operator graph of a topology being built, with names and creation order matching Kafka Streams.
+//! The operator graph of a topology that is being built. Operator names and creation order match Kafka Streams.
 //!
-//! As in Kafka Streams, building takes two passes. The first consists of the user's DSL calls, which consume name
-//! indexes. The second, [`Graph::write`], runs after all calls, because only then is it known which tables need a store
-//! and which must emit old values. Its order determines the order in which an operator's children receive a record, and
-//! how subtopologies are numbered.
+//! As in Kafka Streams, building takes two passes. The first pass consists of the user's DSL calls, which add operators
+//! and generate their numbered names. The second pass, [`Graph::write`], creates the nodes. It runs after all DSL
+//! calls, because only then is it known which tables need a store and which must emit old values. The order in which
+//! nodes are created determines the order in which an operator's children receive a record, and how subtopologies are
+//! numbered.
 
 use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{AnyOperator, Schedule};
@@ -85,7 +86,8 @@ pub(crate) struct Graph {
     pub(crate) operators: Vec<Operator>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Topic>,
-    /// The source patterns, keyed by the index in `topics` that represents all matching topics.
+    /// The regular expressions of pattern subscriptions. Each is keyed by the index of its placeholder entry in
+    /// `topics`, which represents all matching topics.
     pub(crate) patterns: BTreeMap<usize, Regex>,
     /// Timestamp extractors by topic name or pattern, as the user gave it.
     pub(crate) extractors: BTreeMap<String, TimestampExtractor>,
@@ -93,7 +95,8 @@ pub(crate) struct Graph {
     pub(crate) clock_count: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
     pub(crate) copartitioned: Vec<BTreeSet<String>>,
-    /// The first error. Later errors are often caused by it.
+    /// The first error found while building the topology. Later errors are discarded because they are often
+    /// consequences of the first.
     invalid: Option<Invalid>,
 }
 
@@ -128,18 +131,20 @@ impl Graph {
         self.invalid.get_or_insert(Invalid(reason));
     }
 
-    /// Generates a name from `prefix` and the next name index, the running number in generated names.
+    /// Generates a node name by appending the next value of the topology's name counter to `prefix`.
     pub(crate) fn generate_name(&mut self, prefix: &str) -> String {
         self.next_name_index += 1;
         format!("{prefix}{:010}", self.next_name_index - 1)
     }
 
-    /// Returns the given name, or generates one from `prefix`. Consumes a name index either way.
+    /// Returns `explicit_name` if it is set, and otherwise generates a name from `prefix`. The name counter advances in
+    /// both cases.
     pub(crate) fn name(&mut self, explicit_name: Option<&str>, prefix: &str) -> String {
         self.name_with_suffix(explicit_name, "", prefix)
     }
 
-    /// Returns the given name plus `suffix`, or generates one from `prefix`. Consumes a name index either way.
+    /// Returns `explicit_name` plus `suffix` if the name is set, and otherwise generates a name from `prefix`. The name
+    /// counter advances in both cases.
     pub(crate) fn name_with_suffix(&mut self, explicit_name: Option<&str>, suffix: &str, prefix: &str) -> String {
         let numbered = self.generate_name(prefix);
         explicit_name.map_or(numbered, |name| format!("{name}{suffix}"))
@@ -192,7 +197,8 @@ impl Graph {
         id
     }
 
-    /// Adds `parent` as another parent of `child`. Each link moves the child later in the build order.
+    /// Adds `parent` as an additional parent of `child`. This also moves `child` to the end of the order in which
+    /// operators are built.
     pub(crate) fn add_parent(&mut self, parent: usize, child: usize) {
         self.add_child(parent, child);
         self.operators[child].priority = self.next_priority;
@@ -206,7 +212,8 @@ impl Graph {
         }
     }
 
-    /// Merges sources of the same topic: the first adopts the children of the others.
+    /// Merges source operators that read the same topic. The first such source becomes the parent of the children of
+    /// all duplicates.
     fn merge_sources(&mut self) {
         let mut first = BTreeMap::new();
         for source in self.operators[ROOT].children.clone() {
@@ -258,7 +265,8 @@ impl Graph {
         above?.into_iter().max()
     }
 
-    /// Runs the second pass, writing each operator after all its parents and otherwise in call order.
+    /// Converts the logical operators into runtime nodes, which is the second pass of building a topology. Operators
+    /// are converted in the order of the DSL calls, except that each comes after all its parents.
     pub(crate) fn write(&mut self) -> Result<(Vec<Node>, Vec<ScheduledNode>), Invalid> {
         self.merge_sources();
         let mut writes: Vec<Option<Write>> = self.operators.iter_mut().map(|operator| operator.write.take()).collect();
@@ -317,7 +325,7 @@ pub(crate) enum Role {
 pub(crate) struct ScheduledNode {
     pub(crate) node: usize,
     pub(crate) schedule: Schedule,
-    /// Index of the task clock that holds the next punctuation time.
+    /// Index of the entry in `Context::clocks` that holds the time of the next punctuation.
     pub(crate) next: usize,
 }
 
@@ -327,12 +335,12 @@ pub(crate) type SourceFactory = Box<dyn Fn(&[usize]) -> Box<dyn Source> + Send +
 /// Creates a processor for a task, given the indexes of its children.
 pub(crate) type ProcessorFactory = Box<dyn Fn(&[usize]) -> AnyOperator + Send + Sync>;
 
-/// Collects the operators' nodes in order.
+/// Collects the runtime nodes that the logical operators create while the topology is built, in creation order.
 pub(crate) struct Writer<'g> {
     graph: &'g Graph,
     nodes: Vec<Node>,
     schedules: Vec<ScheduledNode>,
-    /// The operator that is being written.
+    /// The index of the operator whose nodes are currently being created.
     operator: usize,
     invalid: Option<Invalid>,
 }
@@ -391,7 +399,8 @@ impl Writer<'_> {
         self.node(name, parents, stores, Role::Processor(Box::new(factory)));
     }
 
-    /// Schedules punctuation for the last node written. `next` is a clock dedicated to this schedule.
+    /// Schedules punctuation for the most recently added node. `next` is the index of the `Context::clocks` entry
+    /// reserved for this schedule's next punctuation time.
     pub(crate) fn schedule(&mut self, schedule: Schedule, next: usize) {
         self.schedules.push(ScheduledNode { node: self.nodes.len() - 1, schedule, next });
     }

@@ -66,8 +66,9 @@ impl<K, V: Datum> KeyValueState<K, V> {
         context.rows(self.store).get(key).map(|row| decode_timestamped(&row)).transpose()
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::emit`]. With
-    /// a cache, the changelog write is deferred until the change is flushed.
+    /// Sets or deletes a row. The caller must then emit the change with
+    /// [`crate::runtime::context::ChangeForwarder::emit`]. If the record cache is enabled, the changelog write is
+    /// deferred until the cache is flushed.
     pub(crate) fn set(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         if context.cache.is_none() {
             return self.put(context, key, value, at);
@@ -134,7 +135,7 @@ impl<K, V: Datum> View<K, V> for GlobalState<K, V> {
 pub(crate) struct Segments {
     pub(crate) store: usize,
     changelog: usize,
-    /// Index of the task clock that tracks the highest timestamp of a row.
+    /// Index of the entry in `Context::clocks` that holds the highest timestamp of any row in this store.
     max_timestamp_clock: usize,
     /// How far behind the highest timestamp a row may be and still be readable, in milliseconds.
     retention_ms: i64,
@@ -149,19 +150,21 @@ impl Segments {
     pub(crate) fn new(graph: &mut Graph, name: &str, retention_ms: i64, windows: WindowChangelogFormat) -> Segments {
         let store = graph.store(name, StoreKind::Windowed { retention_ms });
         let (changelog, max_timestamp_clock) = (graph.stores[store].changelog, graph.clock());
-        // This keeps two or three segments at a time, like Kafka Streams.
+        // Each segment covers half of the retention period, so two or three segments exist at a time, as in Kafka
+        // Streams.
         let segments =
             Segments { store, changelog, max_timestamp_clock, retention_ms, interval_ms: (retention_ms / 2).max(1) };
         graph.stores[store].changelog_format = ChangelogFormat::Segments(segments, windows);
         segments
     }
 
-    /// Records the timestamp of an existing row.
+    /// Raises the store's highest seen timestamp to `time`, to account for a row that is already in the store.
     pub(crate) fn observe_timestamp(self, clocks: &mut [i64], time: i64) {
         clocks[self.max_timestamp_clock] = clocks[self.max_timestamp_clock].max(time);
     }
 
-    /// Builds a row's key. `time` is the first timestamp in the changelog key, and `rest` is what follows it.
+    /// Builds the key under which a row is stored. `time` is the timestamp that follows the record key in the changelog
+    /// key, and `rest` is the remainder of the changelog key.
     pub(crate) fn row(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
         let mut row = Vec::with_capacity(PREFIX + key.len() + 8 + rest.len());
         row.extend_from_slice(&self.segment(time));
@@ -187,8 +190,8 @@ impl Segments {
         is_retained.then(|| context.rows(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
     }
 
-    /// Sets or deletes a row and writes a changelog record with timestamp `at`. The first part of `value` is a prefix
-    /// that is stored but not logged.
+    /// Sets or deletes a row and writes a changelog record with timestamp `at`. `value` is a pair of a prefix and a
+    /// payload. Both are stored in the row, but only the payload is written to the changelog.
     pub(crate) fn put(
         self,
         context: &mut Context<'_>,
@@ -208,8 +211,9 @@ impl Segments {
         }
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::emit`]. With
-    /// a cache, the changelog write is deferred until the change is flushed.
+    /// Sets or deletes a row. The caller must then emit the change with
+    /// [`crate::runtime::context::ChangeForwarder::emit`]. If the record cache is enabled, the changelog write is
+    /// deferred until the cache is flushed.
     pub(crate) fn set(
         self,
         context: &mut Context<'_>,
@@ -261,7 +265,8 @@ impl Segments {
         rows
     }
 
-    /// Deletes expired segments, but keeps all rows at or after `needed`.
+    /// Deletes the segments that are past retention, except those that may hold rows with timestamps at or after
+    /// `needed`.
     pub(crate) fn drop_expired_segments(self, context: &mut Context<'_>, needed: i64) {
         let floor = self.segment(self.min_retained_time(context).min(needed));
         context.rows_mut(self.store).delete_below(&floor);
@@ -290,7 +295,7 @@ pub(crate) fn encode_version(value: Option<&[u8]>) -> Vec<u8> {
 /// A versioned key-value store, which retains past versions for a limited time.
 pub(crate) struct VersionedState<K, V> {
     rows: KeyValueState<K, V>,
-    /// Index of the task clock that tracks the highest timestamp of a version.
+    /// Index of the entry in `Context::clocks` that holds the highest timestamp of any version in this store.
     max_timestamp_clock: usize,
     history_ms: i64,
 }
@@ -356,7 +361,8 @@ impl<K, V: Datum> VersionedState<K, V> {
         let rows = context.rows_mut(self.rows.store);
         rows.put(&row, Some(&[&version]));
         let versions = rows.range(&first, &last);
-        // The version that was valid at the start of the history retention is still needed, but earlier ones are not.
+        // Of the versions older than the history retention, keep only the newest, because it was still valid when the
+        // retained period began.
         let is_old = |(row, _): &&Row| row.last_chunk().is_some_and(|time| i64::from_be_bytes(*time) <= horizon);
         let old = versions.iter().take_while(is_old).count();
         versions.iter().take(old.saturating_sub(1)).for_each(|(row, _)| rows.put(row, None));
@@ -373,7 +379,8 @@ impl<K, V: Datum> View<K, V> for VersionedState<K, V> {
         if at.0 >= context.clocks[self.max_timestamp_clock] - self.history_ms {
             return self.latest_version(context, key, at);
         }
-        // Beyond the history retention, only the latest row is available.
+        // `at` is older than the history retention, so past versions cannot be queried. Return the latest row if it was
+        // already valid at that time.
         Ok(self.get(context, key)?.filter(|(_, time)| *time <= at))
     }
 }

@@ -1,9 +1,12 @@
-//! Measures the resource use of a streams application, for comparison with an equivalent one.
+//! Measures the resource use of a Thalweg streams application, for comparison with an equivalent Kafka Streams
+//! application.
 //!
-//! `bench app ..` runs the Thalweg application. `bench measure ..` fills the topics and starts a command, appending the
-//! arguments BOOTSTRAP OPERATION APPLICATION GUARANTEE. It reads the process's CPU time and memory once its group has
-//! consumed everything. `bench restart ..` then kills the command, restarts it, and waits for its first result.
-//! `bench/streams/run` runs both for Thalweg and for Kafka Streams in turn.
+//! - `bench app ..` runs the Thalweg application.
+//! - `bench measure ..` fills the topics and starts a command with the extra arguments BOOTSTRAP OPERATION APPLICATION
+//!   GUARANTEE. Once the command's group has consumed everything, it reads the process's CPU time and memory.
+//! - `bench restart ..` also kills the command, restarts it, and waits for its first result.
+//!
+//! `bench/streams/run` runs the benchmarks for Thalweg and for Kafka Streams in turn.
 
 mod measure;
 mod process;
@@ -15,7 +18,8 @@ use thalweg_streams::{App, Error, ProcessingGuarantee, StreamsOptions};
 
 /// The input topic, the table topic for joins, and the output topic.
 const TOPICS: [&str; 3] = ["bench-in", "bench-table", "bench-out"];
-/// An operation with this prefix counts the keys in the topic of the same name.
+/// If the name of the benchmark operation starts with this prefix, the operation counts the records per key in the
+/// topic of the same name.
 const ROWS: &str = "bench-rows-";
 
 fn build_topology(operation: &str, builder: &StreamsBuilder) {

@@ -38,7 +38,7 @@ impl ResultConsumer {
         Ok(ResultConsumer(consumer))
     }
 
-    /// Waits for a fetch that has results and returns the value of its first one.
+    /// Waits until a fetch returns result records, and returns the value of the first record.
     pub(crate) async fn next(&mut self) -> Result<Vec<u8>, Error> {
         let mut first = None;
         loop {
@@ -55,7 +55,8 @@ impl ResultConsumer {
     }
 }
 
-/// Creates a topic and fills it with the given numbers of records and keys, unless it exists.
+/// Creates a topic and fills it with `records` records that have `keys` distinct keys. Does nothing if the topic
+/// already exists.
 pub(crate) async fn fill_topic(client: &Client, topic: &str, records: u64, keys: u64) -> Result<(), Error> {
     if client.refresh_all().await?.topics.contains_key(topic) {
         return Ok(());
@@ -65,7 +66,7 @@ pub(crate) async fn fill_topic(client: &Client, topic: &str, records: u64, keys:
     write(client, topic, 0..records, keys).await
 }
 
-/// Writes the records with these numbers, each of 100 bytes.
+/// Produces one 100-byte record for each number in `numbers`.
 pub(crate) async fn write(client: &Client, topic: &str, numbers: Range<u64>, keys: u64) -> Result<(), Error> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     for number in numbers {

@@ -1,5 +1,5 @@
-//! Restart benchmark: lets a process count a number of keys, kills and restarts it, and waits for the next count of the
-//! first key.
+//! Restart benchmark. A process counts the records of many keys, and is then killed and restarted. The benchmark
+//! measures how long the restarted process takes to emit an updated count for the first key.
 
 use crate::measure::{ResultConsumer, fill_topic, write};
 use crate::process::{Process, new_group};
@@ -22,7 +22,8 @@ pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<
     let process = Process::start(command, bootstrap, &topic, &group)?;
     let count = results.next().await;
     let (first, cost) = (started.elapsed().as_millis(), process.kill()?);
-    // Each run adds one record with the first key.
+    // Every run of this benchmark appends one more record with the first key, so the expected count is derived from the
+    // topic's end offset.
     let (_, end) = client.offset_range(&topic, 0, Isolation::ReadUncommitted).await?;
     let expected = end.unsigned_abs() - rows + 1;
     if count? != expected.to_be_bytes() {

@@ -1,7 +1,7 @@
-//! On-disk stores: one fjall database per process, with one keyspace per store.
+//! On-disk state stores, built on the fjall storage engine, with one database per process and one keyspace per store.
 //!
-//! Changed rows are buffered in memory, and most change again before they are flushed. A kill loses the buffered
-//! changes, which are then replayed from the changelog. Their number is bounded.
+//! A bounded number of changed rows is buffered in memory, which saves writes because most rows change again before
+//! they are flushed. If the process is killed, the buffered changes are lost and are replayed from the changelog.
 
 mod budget;
 mod store;
@@ -52,8 +52,8 @@ impl StateDatabase {
         forgotten.map_err(|error| failed(&self.dir, &error))
     }
 
-    /// Opens a store's rows and progress. The rows are deleted unless they come from this topic and are not ahead of
-    /// its end offsets, `ends`.
+    /// Opens a store's keyspace and returns it with the store's changelog offsets. Existing rows are deleted if they
+    /// came from a different topic ID, or if the store's offsets exceed the topic's end offsets, `ends`.
     fn rows(&self, name: &str, topic: Uuid, ends: &[Offset]) -> fjall::Result<(Keyspace, ChangelogProgress)> {
         let mut rows = self.database.keyspace(name, keyspace_options)?;
         let mut progress = match ChangelogProgress::read(&rows)? {
@@ -123,8 +123,8 @@ impl Disk {
     }
 }
 
-/// A store as seen by the reader of one partition. A task's store has one partition; a global table's store has all
-/// partitions of its topic.
+/// A handle to an open store that tracks the offset of one source partition. A task's store is filled from a single
+/// partition. A global table's store is filled from all partitions of its topic, with one handle each.
 pub(super) struct OpenStore {
     store: SharedStore<DiskStore>,
     partition: usize,
@@ -191,7 +191,8 @@ mod tests {
     use super::{Disk, DiskErrorSlot, Memory, Offset, StateDatabase, StateStore, StoreChanges, Uuid};
     use test_util::TempDir;
 
-    /// Each store in turn receives twice the shared memory limit and then goes idle.
+    /// Three stores share one memory limit. Each in turn is filled with more data than the limit allows, and then goes
+    /// idle.
     #[test]
     fn stores_share_memory_limit_without_losing_rows() {
         let (scratch, memory) = (TempDir::new("budget"), Memory { bytes_max: 256 * 1024, threads: 1 });

@@ -1,4 +1,4 @@
-//! A store that its task writes and others can read. It may outlive the task.
+//! A state store that one task writes and other code can read concurrently. The store may outlive that task.
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::borrow::Cow;
@@ -8,7 +8,8 @@ use std::sync::{Arc, Weak};
 use streams_dsl::{Row, RowIter, StateStore, StoreChanges};
 use types::Offset;
 
-/// Rows read per scan step. The first step is small because most scans end early.
+/// The number of rows that a scan reads in its first batch. This is smaller than later batches because most scans stop
+/// after a few rows.
 const FIRST_SCAN_BATCH_ROWS: usize = 4;
 const SCAN_BATCH_ROWS: usize = 64;
 
@@ -40,7 +41,7 @@ impl<S> SharedStore<S> {
     }
 }
 
-/// A weak handle to a store that closes when its task drops it.
+/// A weak handle to a shared store. It does not keep the store open after the owning task drops it.
 pub(super) struct WeakSharedStore<S>(Weak<RwLock<S>>);
 
 impl<S> WeakSharedStore<S> {

@@ -94,14 +94,14 @@ fn store_is_wiped_if_changelog_was_recreated_or_truncated() {
         assert_eq!((store.get(b"a"), store.changelog()), (None, Offset(0)));
         drop(store);
         put(&mut *stores.open(TASK, "rows", Uuid(99), END).expect("the store should open"), b"b", 7);
-        // The broker has lost the end of the topic.
+        // The changelog's end offset is now lower than the store's offset, as if the broker had lost the last records.
         let store = stores.open(TASK, "rows", Uuid(99), Offset(6)).expect("the store should open");
         assert_eq!((store.get(b"b"), store.changelog()), (None, Offset(0)));
     }
 }
 
 #[test]
-fn latest_value_survives_repeated_restarts() {
+fn latest_value_in_disk_store_survives_repeated_restarts() {
     let scratch = TempDir::new("many-starts");
     for start in 1..=6_u8 {
         let stores = Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open");
@@ -116,7 +116,7 @@ fn latest_value_survives_repeated_restarts() {
 
 /// Kafka allows both empty and very large keys.
 #[test]
-fn empty_key_is_stored_and_oversized_key_is_rejected() {
+fn disk_store_accepts_empty_key_but_not_oversized_key() {
     let scratch = TempDir::new("odd-keys");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("the state directory should open");
     put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("the store should open"), b"", 1);
@@ -129,7 +129,7 @@ fn empty_key_is_stored_and_oversized_key_is_rejected() {
     assert!(error.contains("a key has 70000 bytes"), "{error}");
 }
 
-/// `stored` reads only the disk, as a restart after a kill would.
+/// `Stores::stored` reads offsets only from disk, so it shows what a restart after a kill would find.
 #[test]
 fn flush_writes_buffered_changes_to_disk() {
     let scratch = TempDir::new("write-out");

@@ -1,7 +1,7 @@
-//! Produces the tasks' output and commits results, state changes and consumed offsets together.
+//! Produces the tasks' output, and commits results, state changes and consumed offsets together.
 //!
-//! Changes are written to the stores only after the cluster has committed. A store therefore never contains uncommitted
-//! data, and one that lags replays the rest from its changelog.
+//! Changes are written to the local stores only after the commit has succeeded on the cluster. A store therefore never
+//! contains uncommitted data, and a store that falls behind catches up by replaying its changelog.
 
 use super::{AppShared, Worker};
 use crate::dead_letters::{DeadLetter, ErrorPolicy};
@@ -16,7 +16,8 @@ use record::Header;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
 
-/// `transaction.timeout.ms`, as in Kafka Streams. Bounds how long others wait for a thread that has died permanently.
+/// `transaction.timeout.ms`, with the same value as in Kafka Streams. If a thread dies with a transaction open and
+/// never restarts, this bounds how long other clients are blocked by that transaction.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl AppShared {
@@ -162,7 +163,8 @@ impl Worker {
         self.shared.stores.check()
     }
 
-    /// Returns the offsets to commit for the tasks, with their clocks as metadata.
+    /// Returns the offsets to commit for the tasks. The metadata of each offset holds the timestamps that the task's
+    /// operators track, such as the stream time.
     fn offsets(&mut self, tasks: &[TaskId]) -> BTreeMap<TopicPartition, CommittedOffset> {
         let mut offsets = BTreeMap::new();
         for task in tasks.iter().filter_map(|id| self.tasks.get(id)) {
@@ -181,7 +183,8 @@ impl Worker {
 
     /// Periodically deletes the records below the committed offsets from repartition topics, in the background.
     ///
-    /// The read position is not a safe limit: transaction markers and aborted records move it without causing a commit.
+    /// It is not safe to delete up to the consumer's position instead. Transaction markers and aborted records advance
+    /// the position without triggering a commit, so it can be ahead of the committed offset.
     pub(super) fn purge_repartition_topics(&mut self) {
         if self.purged_at.elapsed() < self.shared.options.purge_interval {
             return;

@@ -12,15 +12,17 @@ use crate::task_id::TaskId;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Maximum number of consecutive failed records before the application stops. At that point the records are unlikely to
-/// be the cause: one row that a closing window cannot write fails every record that advances stream time.
+/// The maximum number of consecutive records that may fail before the application stops. So many failures suggest a
+/// cause other than the records themselves. For example, if a closing window cannot write its result, every record that
+/// advances stream time fails.
 const MAX_CONSECUTIVE_FAILURES: usize = 100;
 
 /// State of the search for a failing record.
 pub(super) struct FailureTracker {
     stop_on_failure: bool,
     pub(super) skipped: FailedRecords,
-    /// The number of records since the last commit that may have caused a failure, and the last of them.
+    /// The number of records processed since the last commit, any of which may be the cause of a failure.
+    /// `last_suspect` is the most recent one.
     suspect_count: usize,
     last_suspect: Option<RecordPosition>,
     /// The maximum number of records to process between two commits.
@@ -71,7 +73,8 @@ impl FailureTracker {
         }
     }
 
-    /// Handles a successful commit. Only skipped records that still lie ahead are remembered.
+    /// Updates the tracker after a successful commit. Forgets the records marked for skipping, except those that a task
+    /// has not reached yet.
     pub(super) fn committed(&mut self, tasks: &Tasks) {
         (self.suspect_count, self.max_suspects) = (0, self.max_suspects.saturating_mul(2));
         self.has_clock_results = false;
@@ -93,12 +96,14 @@ impl FailureTracker {
         }
     }
 
-    /// Marks a record to be skipped. Returns `false` after too many consecutive skips, or if the record was already
-    /// marked, which means that writing its dead-letter record fails.
+    /// Marks a record to be skipped. Returns `false` if too many consecutive records have been skipped. Also returns
+    /// `false` if the record was already marked, because a second failure means that its dead-letter record could not
+    /// be written.
     fn skip_record(&mut self, position: RecordPosition, error: &Error) -> bool {
         let (topic, partition, offset) = position;
         let (before, count) = self.rows.entry((topic, partition)).or_insert((offset, 0));
-        // A transaction marker may separate two consecutive records.
+        // Offsets that differ by 2 also count as consecutive, because a transaction marker may lie between the two
+        // records.
         (*before, *count) = (offset, if offset - *before <= 2 { *count + 1 } else { 1 });
         *count <= MAX_CONSECUTIVE_FAILURES && self.skipped.insert(position, error.to_string()).is_none()
     }
@@ -129,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn wall_clock_punctuation_failure_skips_no_record() {
+    fn no_record_is_skipped_if_wall_clock_punctuation_may_have_caused_failure() {
         let mut failures = FailureTracker::new(&ErrorPolicy::Skip);
         failures.record_outcome(&Ok(1), Some((0, 0, 7)));
         failures.has_clock_results = true;

@@ -48,7 +48,8 @@ const QUERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// ```
 #[derive(Clone)]
 pub struct Handle {
-    /// Weak, so that state is closed when the application ends.
+    /// The running application's state. The reference is weak so that a handle does not keep the stores open after the
+    /// application stops.
     running_app: Arc<Mutex<Weak<AppShared>>>,
     pub(crate) counters: Arc<Counters>,
     paused_tx: watch::Sender<bool>,

@@ -1,7 +1,8 @@
 //! A thread's membership in its application's group, which is a streams group or a classic group.
 //!
-//! An empty group makes its first member wait for others, usually for 3 seconds (`group.initial.rebalance.delay.ms`). A
-//! thread that finds no other member processes all tasks in the meantime:
+//! The coordinator delays the first rebalance of an empty group to wait for more members, usually for 3 seconds
+//! (`group.initial.rebalance.delay.ms`). A thread that finds no other member does not wait, and processes all tasks in
+//! the meantime:
 //!
 //! ```text
 //! this thread                                        another thread that joins meanwhile
@@ -14,9 +15,11 @@
 //! opens its assigned tasks                           opens its assigned tasks
 //! ```
 //!
-//! The shared transactional ID preserves exactly-once processing: once another thread has initialized it, this one is
-//! fenced and cannot commit, no matter how late it learns of the group. A streams group responds immediately with no
-//! tasks; there, the thread runs alone until its member epoch changes.
+//! The shared transactional ID preserves exactly-once processing. Once another thread has initialized that ID, the
+//! first thread is fenced and cannot commit, no matter how late it learns about the other member.
+//!
+//! In a streams group, the coordinator responds immediately but assigns no tasks yet. The thread then processes all
+//! tasks until its member epoch changes.
 
 use super::{AppShared, PROTOCOL_SWITCH_BACKOFF, PROTOCOL_SWITCH_TIMEOUT, REBALANCE_TIMEOUT, Worker, wait_for_stop};
 use crate::error::Error;
@@ -33,10 +36,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use types::ErrorCode;
 
-/// Number of attempts, and the pause between them, when checking whether the thread's JoinGroup has arrived.
+/// How many times the thread checks whether the coordinator has received its JoinGroup request. It waits
+/// `JOIN_CHECK_INTERVAL` between checks.
 const MAX_JOIN_CHECKS: usize = 50;
 const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// A delay long enough to mean that nothing is due.
+/// The delay used when no timer is due. It is long enough to act as "never".
 const FAR_FUTURE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A thread's assignment.
@@ -51,10 +55,11 @@ pub(super) enum ThreadAssignment {
 
 /// A thread's group membership.
 pub(super) struct ThreadMembership {
-    /// Set while the thread is in a streams group. The next two fields are then unused.
+    /// The membership in a streams group, if the thread is in one. `membership` and `background_join` are then unused.
     pub(super) streams: Option<Box<StreamsMembership>>,
     membership: Membership,
-    /// Set while the thread runs alone and joins in the background.
+    /// The pending JoinGroup, set while the thread processes all tasks as the only member without waiting for its first
+    /// assignment.
     background_join: Option<BackgroundJoin>,
     /// Whether the thread has not yet checked for other members.
     pub(super) is_new: bool,
@@ -65,7 +70,8 @@ pub(super) struct ThreadMembership {
 }
 
 impl AppShared {
-    /// Returns the transactional ID shared by all threads that run alone, so that each fences the previous one.
+    /// Returns the transactional ID that a thread uses while it processes all tasks as the group's only member. All
+    /// threads of the application use the same ID for this, so each one fences the previous one.
     fn sole_member_txn_id(&self) -> String {
         format!("{}-standalone", self.application)
     }
@@ -113,7 +119,8 @@ impl AppShared {
 
 impl ThreadMembership {
     pub(super) fn new(shared: &AppShared, client: &Client, number: usize) -> Result<ThreadMembership, Error> {
-        // The threads of one process share its stores, so none of them may start ahead of the others.
+        // Process tasks before the first assignment only with exactly-once and a single thread. The threads of a
+        // process share its stores, so one of several threads must not take all tasks.
         let is_new = shared.options.guarantee == ProcessingGuarantee::ExactlyOnce && shared.options.threads <= 1;
         Ok(ThreadMembership {
             streams: None,
@@ -176,8 +183,9 @@ impl ThreadMembership {
         }
     }
 
-    /// Recovers from FENCED_INSTANCE_ID, which a delayed JoinGroup from this process's killed predecessor can cause. No
-    /// other live process can have the instance ID, so the thread rejoins as a new member.
+    /// Recovers from FENCED_INSTANCE_ID by rejoining as a new member. The error occurs when a JoinGroup request that
+    /// this process sent before it was killed and restarted reaches the coordinator late. Rejoining is safe because no
+    /// other live process can have the same instance ID.
     pub(super) fn recover_if_fenced(&mut self, error: &Error) {
         if matches!(error, Error::Client(error) if error.code() == Some(ErrorCode::FencedInstanceId)) {
             self.membership.reset_member_id();
@@ -266,8 +274,9 @@ impl Worker {
         }
     }
 
-    /// Joins the classic group, or the streams group that other instances have converted it to in the meantime. A
-    /// stopped Kafka Streams application does not leave its group, so its session must expire first.
+    /// Joins the classic group. If other instances have converted it to a streams group in the meantime, joins that
+    /// instead. A stopped Kafka Streams application does not leave its group, so joining may have to wait until that
+    /// application's sessions expire.
     async fn join(&mut self) -> Result<ThreadAssignment, Error> {
         let started = Instant::now();
         loop {
@@ -295,7 +304,7 @@ impl Worker {
         }
     }
 
-    /// Fences any thread that is running alone and has not yet learned of other members.
+    /// Fences any thread that is still processing all tasks because it believes that it is the group's only member.
     pub(super) async fn fence_sole_member(&self) -> Result<(), Error> {
         if self.shared.options.guarantee == ProcessingGuarantee::ExactlyOnce {
             self.shared.new_producer(&self.client, self.shared.sole_member_txn_id()).await?;
@@ -352,7 +361,8 @@ impl BackgroundJoin {
 
     async fn leave(mut self) {
         self.cancel.notify_one();
-        // The join task has either left the group or received its response first.
+        // When canceled, the join task leaves the group itself. If its JoinGroup response arrived first, it returns the
+        // membership instead, so leave the group here.
         if let Ok(Some((membership, _))) = (&mut self.join_task).await
             && let Err(error) = membership.leave().await
         {

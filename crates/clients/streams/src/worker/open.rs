@@ -34,7 +34,8 @@ impl Worker {
             }
         };
         self.shared.resolved_topology.check_added_partitions(&self.shared.topology, &tasks)?;
-        // This waits for transactions left by other members, since the committed offsets are known only after they end.
+        // Fetching the committed offsets waits for transactions that other members left open, because the offsets are
+        // not final until those transactions end.
         let admin = Admin::new(self.client.clone());
         let committed = admin.group_offsets(&self.shared.application, self.shared.options.isolation()).await?;
         let ends = self.changelog_end_offsets(&(&tasks | &standbys)).await?;
@@ -63,7 +64,8 @@ impl Worker {
         let mut tasks = BTreeSet::new();
         for (topic, partitions) in &assigned.partitions {
             let reader = layout.topic_indexes.get(&**topic).and_then(|topic| layout.subtopology_by_source.get(topic));
-            // The leader may know of a topic that this process has not found yet.
+            // The group leader may have assigned a topic that matches a source pattern but that this process has not
+            // discovered yet.
             let reader = reader.copied().or_else(|| self.shared.topology.subtopology_matching(topic));
             let subtopology = reader.ok_or_else(|| topology_mismatch_error(&self.shared.application, topic))?;
             tasks.extend(partitions.iter().map(|&partition| TaskId { subtopology, partition }));
@@ -118,8 +120,9 @@ impl Worker {
         Ok(inputs)
     }
 
-    /// Returns the clocks committed with the offsets. Takes the maximum of each if the topics were committed
-    /// separately.
+    /// Returns the operator timestamps, such as the stream time, that were stored in the metadata of the task's
+    /// committed offsets. If the input partitions have different values because they were committed at different times,
+    /// takes the maximum of each.
     fn committed_clocks(&self, inputs: &[InputPartition], id: TaskId, committed: &CommittedOffsets) -> Vec<i64> {
         let count = self.shared.topology.clock_count();
         let known = inputs.iter().filter_map(|input| committed.get(&(input.name.to_string(), id.partition)));

@@ -91,7 +91,8 @@ async fn serve_until_error(
                     match (record.key, record.value) {
                         (Some(id), None) => to_send.extend(respond_to_query(shared, id).map(|row| (id.to_vec(), Some(row)))),
                         (Some(id), Some(row)) => {
-                            // The caller may have timed out.
+                            // An empty value means that the key was not found. A failure to deliver the row is ignored,
+                            // because the caller may have timed out.
                             let row = Some(row.to_vec()).filter(|row| !row.is_empty());
                             drop(waiting.remove(id).map(|response_tx| response_tx.send(row)));
                         }

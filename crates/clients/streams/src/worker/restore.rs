@@ -20,7 +20,8 @@ type RestoringChangelogs = BTreeMap<(Arc<str>, i32), i64>;
 impl Worker {
     /// Restores the stores. Returns `false` if interrupted by a rebalance or by shutdown.
     pub(super) async fn restore(&mut self, stop: &mut watch::Receiver<bool>) -> Result<bool, Error> {
-        // A compacted or trimmed changelog may start after the store's offset.
+        // Reset to the earliest offset, because compaction or retention may have moved the changelog's log start offset
+        // past the store's offset.
         let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..self.shared.consumer_options() };
         let mut consumer = Consumer::new(self.client.clone(), options);
         let mut behind = self.changelogs_to_restore(&mut consumer).await?;
@@ -61,8 +62,8 @@ impl Worker {
         let changelogs: Vec<((Arc<str>, i32), i64)> = changelogs.collect();
         let partitions: Vec<(&str, i32)> =
             changelogs.iter().map(|((topic, partition), _)| (&**topic, *partition)).collect();
-        // Read up to the high watermark, not the last stable offset: a transaction that is still completing is part of
-        // the state and must be waited for.
+        // Restore up to the high watermark rather than the last stable offset. A transaction that is still being
+        // completed may contain state changes, so restoration must wait for its outcome.
         let ends = self.client.list_offsets(&partitions, -1, Isolation::ReadUncommitted).await?;
         let mut behind = RestoringChangelogs::new();
         for (tp, from) in &changelogs {

@@ -50,7 +50,8 @@ impl Worker {
             || Box::new(StreamsMembership::new(self.client.clone(), self.shared.membership_options(self.thread_index)));
         let member = self.membership.streams.get_or_insert_with(new);
         match member.join(&stored).await {
-            // The member with the different topology may be this same member from before it was killed.
+            // The coordinator rejects a join if another member has a different topology. That member may be this
+            // process from before it was killed, so leave the group and try again.
             Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
                 member.leave().await?;
                 Ok(member.join(&stored).await?)
@@ -86,7 +87,8 @@ impl Worker {
     }
 }
 
-/// Returns whether the broker does not support streams groups, or this member cannot join the group as one.
+/// Returns whether `error` means that the broker does not support streams groups, or that this member cannot join its
+/// group with the streams protocol.
 fn is_streams_group_rejected(error: &client::Error) -> bool {
     use ErrorCode::{GroupIdNotFound, InvalidRequest, StreamsInvalidTopology, UnsupportedVersion};
     error.is_unsupported()
@@ -187,7 +189,7 @@ mod tests {
     use super::{ResolvedTopology, StreamsOptions, Topology, TopologyDescriber};
 
     #[test]
-    fn describes_topics_and_copartition_groups_of_rekeyed_join() {
+    fn topology_description_of_rekeyed_join_lists_topics_and_copartition_groups() {
         let topology = Topology::build("app", |builder| {
             let rows = builder.materialized_table::<String, String>("rows", "kept");
             let events = builder.stream::<String, String>("events").select_key(|_, value| value.clone());

@@ -1,4 +1,4 @@
-//! A client over a limit gets an error, and other clients are served.
+//! Tests that a client that exceeds a limit gets an error response while other clients are still served.
 
 use crate::connections::{FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, SPARE_CONNECTIONS, WRITE_TIMEOUT};
 use crate::request::{BODY_TIMEOUT, REQUEST_BYTES};
@@ -13,7 +13,8 @@ use tokio::task::{LocalSet, spawn_local};
 const CONNECTIONS_PER_ADDRESS: usize = 4;
 const SHARE: usize = 4 << 20;
 
-/// Treats the query as the user's name. `/wait` never responds, and `/large` sends more than a socket buffers.
+/// The request handler of the test server. It uses the query string as the user name. `/wait` never responds, and
+/// `/large` sends a response larger than the socket buffers.
 async fn handle(mut request: Request) -> Response {
     if !request.query.is_empty()
         && let Err(rejected) = request.set_authenticated(Some(request.query.as_str().into()))
@@ -108,7 +109,7 @@ async fn advance_past(timeout: Duration) {
 async fn body_size_is_limited_before_authentication() {
     with_server(async |server| {
         assert_eq!(server.status(1, "/", &[b'x'; 16 << 10]).await, 200);
-        // The client can finish sending, and then reads the error.
+        // The server discards the rest of an oversized body, so the client can finish sending and then read the error.
         assert_eq!(server.status(1, "/", &vec![b'x'; 8 << 20]).await, 413);
         assert_eq!(server.status(1, "/?alice", &vec![b'x'; 256 << 10]).await, 200);
     })
@@ -116,7 +117,7 @@ async fn body_size_is_limited_before_authentication() {
 }
 
 #[tokio::test]
-async fn a_body_is_charged_for_its_parsed_size() {
+async fn request_body_is_rejected_if_its_parsed_json_would_exceed_memory_budget() {
     with_server(async |server| assert_eq!(server.status(1, "/?alice", &[b','; 64 << 10]).await, 413)).await;
 }
 
@@ -187,12 +188,13 @@ async fn slow_requests_time_out() {
 }
 
 #[tokio::test]
-async fn an_unread_response_is_charged_until_it_times_out() {
+async fn unread_response_counts_against_memory_budget_until_write_timeout() {
     with_server(async |server| {
         let mut unread = server.send(1, "/large?alice", 0, b"").await;
         assert_eq!(status(&mut unread).await, 200);
         assert_eq!((server.status(1, "/?alice", b"").await, server.status(1, "/?bob", b"").await), (429, 200));
-        // A write that succeeds because the kernel's buffers have grown restarts the timeout.
+        // Advance the clock several times. The kernel may grow the socket buffers, which lets a write succeed and
+        // restarts the write timeout.
         for _ in 0..3 {
             advance_past(WRITE_TIMEOUT).await;
         }
@@ -212,7 +214,7 @@ async fn unauthenticated_clients_use_no_memory_budget() {
 }
 
 #[tokio::test]
-async fn requests_that_outlive_their_connection_still_count() {
+async fn requests_still_running_after_disconnect_count_against_memory_budget() {
     with_server(async |server| {
         for _ in 0..SHARE / REQUEST_BYTES {
             assert_eq!(server.status(1, "/detach?alice", b"").await, 202);
@@ -223,11 +225,12 @@ async fn requests_that_outlive_their_connection_still_count() {
 }
 
 #[tokio::test]
-async fn unread_streams_are_charged_to_their_user() {
+async fn unread_streamed_response_counts_against_its_users_memory_budget() {
     with_server(async |server| {
         let _unread = server.send(1, "/stream?alice", 0, b"").await;
         server.wait_for_memory(|used| used > SHARE / 2).await;
-        // The second stream does not fit, so it is aborted instead of running forever.
+        // A second stream would exceed the user's share of the memory budget, so the server aborts it. Otherwise this
+        // read would never end.
         drop(server.send(1, "/stream?alice", 0, b"").await.read_to_end(&mut Vec::new()).await);
         assert!(server.memory.used_bytes() <= SHARE);
         assert_eq!(server.status(1, "/stream?bob", b"").await, 200);
@@ -236,7 +239,7 @@ async fn unread_streams_are_charged_to_their_user() {
 }
 
 #[test]
-fn an_ipv6_host_is_limited_by_its_network() {
+fn ipv6_addresses_in_same_64_bit_prefix_share_connection_limit() {
     let group = |address: &str| crate::connections::address_group(address.parse().unwrap()).to_string();
     assert_eq!([group("2001:db8::1:2"), group("::1"), group("192.0.2.1")], ["2001:db8::", "::1", "192.0.2.1"]);
 }

@@ -1,9 +1,10 @@
-//! The receiving half of a connection: a buffer that grows only with the bytes received, and the frames in it.
+//! The receiving half of a connection: a receive buffer and the frames in it.
 //!
-//! Space is allocated in advance only for responses that this side has requested.
+//! For incoming requests, the buffer grows only as bytes arrive. Space is allocated in advance only on client
+//! connections, for responses to requests that this process sent.
 //!
-//! Buffer capacity beyond [`BUFFER_BYTES`] is charged to the connection's [`RequestReservation`] of the node's request
-//! memory.
+//! Buffer capacity beyond [`BUFFER_BYTES`] counts against the node's request memory, through the connection's
+//! [`RequestReservation`].
 
 use crate::error::ProtocolError;
 use crate::pool::{BUFFER_BYTES, Pool};
@@ -24,16 +25,19 @@ use tokio_rustls::TlsStream;
 
 /// Length of the size prefix before every frame.
 const SIZE_BYTES: usize = 4;
-/// Maximum size of one read when the next frame's size is unknown. Reading several frames at once saves system calls
-/// and, more importantly, wakeups of the sender, which is notified of all of them together.
+/// The maximum size of one read when the size of the next frame is unknown. Reading several frames at once saves system
+/// calls. More importantly, the sender is then woken once for all of those frames instead of once per frame.
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// A frame that takes longer than the idle limit must arrive at least this fast (S03).
+/// The minimum rate at which a frame must arrive if receiving it takes longer than the idle timeout (S03 in
+/// docs/internals/attacks.md).
 const MIN_BYTES_PER_SECOND: u64 = 1024;
-/// Minimum send rate, after a grace period, for a connection that holds memory while others wait for it.
+/// The minimum rate at which a peer must send, after a grace period, if its connection holds request memory that other
+/// connections are waiting for.
 const MIN_CONTENDED_BYTES_PER_SECOND: u64 = 256 * 1024;
-/// The grace period for that minimum rate, and the longest that such a connection may send nothing.
+/// The time before `MIN_CONTENDED_BYTES_PER_SECOND` is enforced. It is also the longest that a peer may send nothing
+/// while its connection holds memory that other connections are waiting for.
 pub(crate) const CONTENDED_GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// Capacity above which a buffer is not kept for just a few remaining bytes.
+/// A buffer with more than this capacity is replaced by a smaller one when only a few unhandled bytes remain in it.
 const SPARSE_BUFFER_BYTES: usize = 1024 * 1024;
 /// A response's declared size is trusted, and allocated in advance, up to this many bytes.
 const MAX_PREALLOCATED_BYTES: usize = 2 * 1024 * 1024;
@@ -73,7 +77,8 @@ struct MemoryHoldProgress {
     since: Instant,
     received_bytes: u64,
     last_received_at: Instant,
-    /// When it started waiting for more memory. That time does not count against it.
+    /// The time at which the connection started waiting for more memory. Time spent waiting is excluded when checking
+    /// the peer's minimum send rate.
     memory_wait_since: Option<Instant>,
 }
 
@@ -143,8 +148,9 @@ impl<P: Pool> ReceiveBuffer<P> {
         self.buffer[frame.start - SIZE_BYTES..frame.end].to_vec()
     }
 
-    /// Discards the handled bytes. Called when no complete frame is left. Releases a large buffer that holds only a few
-    /// bytes, and even an empty one if others are waiting for memory.
+    /// Discards the bytes that have been handled. Called when no complete frame is left in the buffer. A large buffer
+    /// that holds only a few bytes is released. An empty buffer is also released if other connections are waiting for
+    /// memory.
     pub(crate) fn compact(&mut self) {
         let left = self.buffer.len() - self.start;
         if left == 0 {
@@ -167,8 +173,8 @@ impl<P: Pool> ReceiveBuffer<P> {
         self.partial_since.map(|since| since + idle_max + Duration::from_secs(received / MIN_BYTES_PER_SECOND))
     }
 
-    /// Returns the deadline until which the connection may keep its memory while others wait. Returns `None` if it
-    /// holds none or is waiting itself.
+    /// Returns the time at which this connection becomes too slow to keep its request memory while other connections
+    /// wait for it. Returns `None` if the connection holds no request memory or is itself waiting for more.
     pub(crate) fn memory_hold_deadline(&self) -> Option<Instant> {
         if self.share.bytes() == 0 || self.share.is_waiting() {
             return None;
@@ -194,7 +200,8 @@ impl<P: Pool> ReceiveBuffer<P> {
 
     /// Reads once. Returns the buffer to the pool if no data is available and none is buffered.
     pub(crate) fn receive(&mut self, transport: &mut Transport, cx: &mut Context<'_>) -> io::Result<ReceiveOutcome> {
-        // With TLS, data may also be buffered above the socket, which only a read reveals.
+        // Checking socket readiness is enough only for plaintext. With TLS, data may also be buffered in the TLS layer,
+        // which only a read reveals.
         if let Transport::Plain(stream) = transport
             && stream.poll_read_ready(cx)?.is_pending()
         {
@@ -221,8 +228,8 @@ impl<P: Pool> ReceiveBuffer<P> {
                 }
                 Ok(ReceiveOutcome::Bytes(bytes))
             }
-            // A peer may close without TLS's close_notify. Frames are length-prefixed, so a truncated one cannot pass
-            // as complete.
+            // Treat a close without TLS's close_notify as a normal end of stream. This is safe because frames are
+            // length-prefixed, so a truncated frame cannot be mistaken for a complete one.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(ReceiveOutcome::End),
             Poll::Ready(Err(error)) => Err(error),
             Poll::Pending => {
@@ -264,7 +271,7 @@ impl<P: Pool> ReceiveBuffer<P> {
             if self.buffer.capacity() == 0 {
                 self.take_buffer(desired);
             }
-            // If that much memory is unavailable, use the existing capacity.
+            // Try to grow the buffer without waiting. If the memory is unavailable, read into the existing capacity.
             self.grow(desired, desired, None);
             return Ok(Some(desired.min(self.buffer.capacity())));
         }
@@ -272,7 +279,8 @@ impl<P: Pool> ReceiveBuffer<P> {
             self.buffer.drain(..self.start);
             self.start = 0;
         }
-        // The size was validated in `next_frame`. If it has not arrived yet, only a little space is needed.
+        // `next_frame` has already validated the frame size. If the size prefix has not fully arrived, treat the size
+        // as 0, because only a little space is needed to read it.
         let frame = SIZE_BYTES + self.first_frame_size().map_err(io::Error::other)?.unwrap_or(0);
         let missing = frame.saturating_sub(buffered);
         let space = missing.max(self.read_bytes);
@@ -288,16 +296,17 @@ impl<P: Pool> ReceiveBuffer<P> {
         Ok((spare > 0).then(|| space.min(spare)))
     }
 
-    /// Reserves space so that a large frame ends up alone in its buffer, which [`ReceiveBuffer::take_frame`] then hands
-    /// over. The first read is short and yields the size, so only those bytes are moved when the buffer grows.
+    /// Reserves space so that a large frame is the only content of its buffer, which lets [`ReceiveBuffer::take_frame`]
+    /// return the buffer without copying. The first read is kept small and reveals the frame size, so few bytes are
+    /// copied when the buffer grows.
     fn reserve_for_one_frame(&mut self) -> io::Result<usize> {
         self.buffer.drain(..std::mem::take(&mut self.start));
         let buffered = self.buffer.len();
         let frame = SIZE_BYTES + self.first_frame_size().map_err(io::Error::other)?.unwrap_or(0);
         let desired = frame.clamp(BUFFER_BYTES, MAX_PREALLOCATED_BYTES.max(2 * buffered));
         if self.buffer.capacity() < desired.min(MAX_PREALLOCATED_BYTES) || self.buffer.capacity() == buffered {
-            // Add a spare byte so that the last read is short. Tokio then treats the socket as drained and saves a
-            // system call.
+            // Reserve one extra byte so that the frame's last read does not fill the buffer. Tokio treats such a short
+            // read as having drained the socket, which saves a system call.
             self.buffer.reserve_exact(desired + 1 - buffered);
         }
         Ok((desired + 1).min(self.buffer.capacity()) - buffered)
@@ -319,7 +328,8 @@ impl<P: Pool> ReceiveBuffer<P> {
         }
     }
 
-    /// Charges the budget for the part of `capacity` beyond the connection's free allowance.
+    /// Reserves request memory for the part of `capacity` that exceeds `BUFFER_BYTES`, which every connection may use
+    /// without a reservation.
     fn charge(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) -> ReserveOutcome {
         let bytes = capacity.saturating_sub(BUFFER_BYTES);
         if bytes <= self.share.bytes() {

@@ -18,23 +18,25 @@ use tokio::task::JoinHandle;
 
 /// Maximum number of buffers in one vectored send.
 const MAX_IO_SLICES: usize = 64;
-/// Size of one file slice, which takes 0.1 to 0.4 ms. The connection yields after each; 16 MiB slices starve the
-/// others. Smaller slices cost three times the CPU, because each ends in a push that wakes the reader
-/// (docs/internals/hot-path.md).
+/// The maximum number of file bytes that a connection sends before it yields. Sending this much takes 0.1 to 0.4 ms.
+/// With 16 MiB slices, other connections are starved. Smaller slices use three times the CPU, because the end of each
+/// slice pushes a TCP segment that wakes the reader (docs/internals/hot-path.md).
 const FILE_SLICE_BYTES: usize = 1024 * 1024;
 /// Like [`FILE_SLICE_BYTES`], for data in this process's memory. The kernel must copy it, which takes several times as long.
 /// Slices of 256 KiB more than double the p99 latency of other clients without making tiered storage reads faster.
 const MEMORY_SLICE_BYTES: usize = 32 * 1024;
-/// Minimum number of in-memory bytes left after a slice for another thread to send them. Less is not worth waking it.
+/// The minimum number of in-memory bytes that must remain to be sent for the send to be offloaded to another thread.
+/// Smaller sends are not worth the cost of waking that thread.
 const MIN_OFFLOAD_BYTES: usize = 128 * 1024;
 /// Size of one copy, for files that do not support sendfile.
 const COPY_BUFFER_BYTES: usize = 64 * 1024;
-/// Maximum file bytes passed to TLS at a time while its records are sent immediately: 256 KiB costs a third less CPU
-/// than 64 KiB. Under backpressure, a connection buffers the records for at most [`COPY_BUFFER_BYTES`].
+/// The maximum number of file bytes passed to TLS at a time while the socket accepts the encrypted records immediately.
+/// Chunks of 256 KiB use a third less CPU than chunks of 64 KiB. Under backpressure, chunks are limited to
+/// [`COPY_BUFFER_BYTES`], which bounds the encrypted data that a connection buffers.
 const MAX_TLS_CHUNK_BYTES: usize = 256 * 1024;
-/// Offset that makes the TLS source buffer start in the middle of a page. A record's payload starts at the fifth byte
-/// of a page; if its source started at the first, the copy would take fifteen times as long on AMD processors (glibc
-/// bug 30994).
+/// An offset that makes the plaintext buffer passed to TLS start in the middle of a memory page. This works around
+/// glibc bug 30994. The plaintext is copied into a TLS record whose payload starts at the fifth byte of a page. If the
+/// source started at the first byte of a page, that copy would take fifteen times as long on AMD processors.
 const HALF_PAGE_OFFSET: usize = 2048;
 /// Replies with at most this many file bytes are copied into one send.
 const MAX_INLINE_BYTES: usize = 8 * 1024;
@@ -57,7 +59,8 @@ pub(crate) enum SendOutcome {
 #[derive(Default)]
 pub(crate) struct Output {
     queue: VecDeque<OutgoingResponse>,
-    /// Progress in the front response: buffer bytes sent, file ranges completed, and bytes sent of the next range.
+    /// How many in-memory bytes of the first queued response have been sent. `ranges_sent` and `range_bytes_sent` track
+    /// the progress through that response's file ranges.
     bytes_sent: usize,
     ranges_sent: usize,
     range_bytes_sent: usize,
@@ -66,11 +69,12 @@ pub(crate) struct Output {
     /// Memory used by the queued responses, in bytes.
     memory_bytes: usize,
     pending_prefetch: Option<PrefetchFuture>,
-    /// Number of file bytes from the cursor on that are known to be in memory.
+    /// How many file bytes, starting at the next byte to send, are known to be in memory and can be sent without a disk
+    /// read.
     resident_bytes: usize,
     /// The completed prefetch. The data that it loaded stays in memory as long as this is held.
     completed_prefetch: Option<PrefetchFuture>,
-    /// Number of file bytes beyond [`COPY_BUFFER_BYTES`] to pass to TLS next.
+    /// How many file bytes to pass to TLS in the next chunk, in addition to [`COPY_BUFFER_BYTES`].
     extra_tls_bytes: usize,
     /// A send offloaded to another thread, which returns the bytes sent. Nothing else may be sent until it completes.
     offloaded_send: Option<JoinHandle<usize>>,
@@ -142,7 +146,8 @@ impl Output {
                     let stream = transport.socket();
                     let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(SendOutcome::NoProgress) };
                     ready.map_err(|_| None)?;
-                    // The socket may stay full for a long time, and the slice may be evicted from memory meanwhile.
+                    // The socket may stay full for a long time, during which the file data to be sent next may be
+                    // evicted from memory. An earlier check that the data is in memory therefore does not stay valid.
                     let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
                     if let Ok(bytes) = sent {
                         self.reset_residency();
@@ -174,9 +179,9 @@ impl Output {
         }
     }
 
-    /// Offloads the next bytes to another thread if they are a large in-memory range. That thread sends as much as the
-    /// socket accepts. The event loop sends the following slice, and so detects a full socket or a disconnected peer
-    /// itself.
+    /// Offloads the next send to another thread if the next bytes are a large range held in this process's memory. That
+    /// thread sends as much as the socket accepts and reports no errors. The event loop makes the following send, and
+    /// thereby detects a full socket or a disconnected peer.
     fn offload_send(&self, stream: &TcpStream, service: &impl Service) -> Option<JoinHandle<usize>> {
         let range = self.is_sending_file().then(|| &self.queue[0].files[self.ranges_sent])?;
         let position = range.position + self.range_bytes_sent as u64;
@@ -231,7 +236,8 @@ impl Output {
         true
     }
 
-    /// Forgets which bytes are in memory, so that they are checked again.
+    /// Clears the cached count of file bytes known to be in memory, so that the file is checked again before the next
+    /// send.
     fn reset_residency(&mut self) {
         (self.resident_bytes, self.completed_prefetch) = (0, None);
     }
@@ -400,7 +406,8 @@ enum SendError {
     File(String),
 }
 
-/// Counts sent bytes toward the key's usage limit when the kernel encrypts.
+/// With kernel TLS, adds `bytes` to the amount of data encrypted with the current key, which must stay below the key's
+/// usage limit.
 fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), String> {
     if let Transport::Kernel(tls) = transport { tls.count(bytes) } else { Ok(()) }
 }
@@ -442,8 +449,8 @@ fn send(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> 
     stream.try_io(Interest::WRITABLE, send)
 }
 
-/// Sends until the socket is full or fails, and returns the number of bytes sent. Between slices, the socket is free to
-/// process the peer's acknowledgments.
+/// Sends until the socket is full or fails, and returns the number of bytes sent. The data is sent in slices so that
+/// the kernel can process the peer's TCP acknowledgments between system calls.
 fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let mut sent = 0;
     for slice in bytes.chunks(MEMORY_SLICE_BYTES) {
@@ -461,8 +468,8 @@ fn are_files_resident(outgoing: &OutgoingResponse, service: &impl Service) -> bo
     outgoing.files.iter().all(|range| service.prefetch(&range.file, range.position, range.len).is_none())
 }
 
-/// Returns the response with its file ranges copied in, or `None` if a file cannot be read. The later send reports that
-/// error.
+/// Returns the response as one buffer with its file ranges copied in. Returns `None` if a file cannot be read, and
+/// leaves it to the later attempt to send that range to report the error.
 fn inline_file_ranges(outgoing: &OutgoingResponse) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(outgoing.wire_len());
     let mut done = 0;

@@ -22,8 +22,15 @@ mod tls;
 /// A file range and its position in a response.
 type PositionedFileRange = (usize, Arc<dyn SendFile>, u64, usize);
 
-/// A service scripted by the first byte of each frame: `e` echo, `l` echo when the gate opens, `n` no response, `c`
-/// close, `f` send files, `b` respond with a large body, `w` echo after CPU work.
+/// A test service whose behavior is selected by the first byte of each frame:
+///
+/// - `e`: echo the frame.
+/// - `l`: echo the frame after the test opens the gate.
+/// - `n`: send no response.
+/// - `c`: close the connection.
+/// - `f`: respond with file ranges.
+/// - `b`: respond with a large body.
+/// - `w`: echo the frame after doing CPU-bound work.
 #[derive(Default)]
 struct ScriptedService {
     calls: Cell<usize>,
@@ -35,7 +42,8 @@ struct ScriptedService {
     header: RefCell<Vec<u8>>,
     prefetch_count: Cell<usize>,
     prefetch_gate: Option<Rc<Gate>>,
-    /// Number of offloaded sends. Each waits for `offload_gate`, and every third is canceled instead.
+    /// The number of sends offloaded so far. Each one waits for `offload_gate` to open, except that every third one is
+    /// canceled.
     offload_count: Cell<usize>,
     offload_gate: Rc<Gate>,
     /// The certificate subject of each connection.
@@ -125,7 +133,8 @@ impl Service for ScriptedService {
     }
 }
 
-/// Burns CPU for longer than a connection's time slice. Each step depends on the previous one.
+/// Uses the CPU for longer than a connection may run without yielding. Each step of the computation depends on the
+/// previous result, so the compiler cannot shorten it.
 fn burn_cpu() {
     let steps = (0..300_000_u64)
         .fold(1_u64, |at, _| std::hint::black_box(at.wrapping_mul(6_364_136_223_846_793_005) ^ at >> 29));
@@ -199,7 +208,7 @@ async fn with_listener<F: Future>(
 }
 
 #[test]
-fn local_connections_are_unpaced_and_remote_use_system_default() {
+fn tcp_pacing_is_disabled_only_for_local_connections() {
     let socket = || {
         socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("the socket should be created")
     };
@@ -285,7 +294,7 @@ async fn responses_keep_request_order_when_one_is_delayed() {
 }
 
 #[tokio::test]
-async fn frame_may_be_split_at_any_byte() {
+async fn frame_split_across_reads_at_any_byte_is_reassembled() {
     with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let bytes: Vec<u8> =
             [with_size_prefix(b"e-first"), with_size_prefix(b"e-second-one"), with_size_prefix(b"e3")].concat();
@@ -293,7 +302,8 @@ async fn frame_may_be_split_at_any_byte() {
             let mut stream = running.connect().await;
             stream.set_nodelay(true).expect("the socket option should be set");
             stream.write_all(&bytes[..split]).await.expect("writes");
-            // A round trip on another connection of the same thread ensures that the first part has been read.
+            // Complete a round trip on another connection served by the same thread. This ensures that the server has
+            // read the first part of the split frame.
             let mut other = running.connect().await;
             other.write_all(&with_size_prefix(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("a response should arrive");
@@ -332,8 +342,9 @@ async fn frames_larger_than_buffer_are_echoed_intact() {
     .await;
 }
 
+/// Covers attack S02 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s02_invalid_frame_size_closes_only_its_connection() {
+async fn invalid_frame_size_closes_only_its_connection() {
     let options = ListenerOptions { request_bytes_max: 1000, ..options() };
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut good = running.connect().await;
@@ -397,7 +408,7 @@ async fn disconnect_frees_connection_slot_and_drops_pending_responses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_completes_in_flight_requests_and_accepts_no_more() {
+async fn shutdown_finishes_only_requests_already_in_flight() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
@@ -420,7 +431,7 @@ async fn shutdown_completes_in_flight_requests_and_accepts_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_respects_its_deadline() {
+async fn shutdown_drops_unfinished_responses_when_grace_period_ends() {
     let service = Rc::new(ScriptedService::default());
     with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;

@@ -1,8 +1,8 @@
 //! The client side of one connection. Many requests can be in flight, and responses are matched by correlation ID.
 //!
 //! One task owns the socket. As in Kafka, a request timeout closes the connection, so a late response can never be
-//! mistaken for that of another request. This module knows headers and API versions but not what requests mean, and it
-//! retries nothing.
+//! mistaken for the response to another request. This module handles request headers and API version negotiation. It
+//! does not interpret request bodies and never retries a request.
 
 mod impersonation;
 mod relay;
@@ -55,7 +55,8 @@ pub struct ChannelOptions {
     pub idle_max: Option<Duration>,
     /// TLS and SASL settings, or `None` for a PLAINTEXT listener.
     pub security: Option<Arc<ClientSecurity>>,
-    /// The user that requests are authorized as, instead of the one in `security`.
+    /// If set, the broker authorizes requests as this user instead of as the principal that authenticates with
+    /// `security`.
     pub on_behalf_of: Option<Arc<OnBehalfOf>>,
     /// In-memory transport used by the simulator instead of a socket.
     pub peer_transport: Option<Arc<dyn PeerTransport>>,
@@ -357,8 +358,8 @@ impl Channel {
         Box::pin(async move { self.start_frame(frame, timeout).await?.response().await })
     }
 
-    /// Enqueues a request and returns once its order is fixed. The response is awaited separately, so several requests
-    /// can be in flight in a known order.
+    /// Enqueues a request and returns without waiting for the response. Requests are sent in the order in which they
+    /// were enqueued, so you can have several in flight in a known order and await their responses separately.
     ///
     /// # Errors
     ///

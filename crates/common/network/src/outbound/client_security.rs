@@ -20,9 +20,11 @@ use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
 use types::{ConfigError, ErrorCode};
 
-/// Fraction of a SASL session's lifetime after which the connection is replaced, so that no request hits the expiry.
+/// The fraction of a SASL session's lifetime after which the connection is replaced, so that the session does not
+/// expire during a request.
 const SESSION_SHARE: f64 = 0.85;
-/// How long a login waits for a new token while the previous one is still valid. Well below a broker's session timeout.
+/// How long a login waits for a new OAuth token before it falls back to the previous token, if that is still valid.
+/// This is much shorter than a broker's session timeout.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The TLS and SASL settings of a client's connections.
@@ -63,8 +65,8 @@ struct TokenEndpoint {
 }
 
 impl TokenEndpoint {
-    /// Returns a new token, or the last one if it is still valid and the provider is slow or fails. Nodes then keep
-    /// their connections to each other during an outage of the provider.
+    /// Returns a new OAuth token. If the identity provider is slow or fails, returns the previous token as long as it
+    /// is still valid. This lets nodes stay connected to each other during an outage of the provider.
     async fn token(&self) -> Result<Secret, String> {
         let last = self.cached_token.lock().clone().filter(|(_, expires)| Instant::now() + REFRESH_TIMEOUT < *expires);
         let Some((last, _)) = last else { return self.fetch().await };
@@ -159,8 +161,8 @@ impl ClientSecurity {
 /// Looks up a client config by name, returning `None` if it is not set.
 pub type ConfigValues = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// Settings for authenticating users to a listener. Each user supplies their own credentials instead of
-/// `sasl.jaas.config`.
+/// The settings with which a service logs in to a listener on behalf of its users. The credentials come from each user
+/// rather than from `sasl.jaas.config`.
 #[derive(Clone)]
 pub struct UserLoginConfig {
     mechanism: Mechanism,
@@ -256,8 +258,8 @@ impl Login {
     }
 
     async fn choose_mechanism(&self, channel: &Channel) -> Result<(), ChannelError> {
-        // After a version 0 handshake, SASL messages are not wrapped in Kafka requests. Every broker since 1.0 supports
-        // version 1.
+        // Require SaslHandshake version 1 or later, because after version 0 the SASL messages are not wrapped in Kafka
+        // requests. Every broker since Kafka 1.0 supports version 1.
         let version = channel.negotiate::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;
         let mechanism = Cow::Borrowed(self.mechanism.name());
         let frame = channel.send(&SaslHandshakeRequest { mechanism }, version).await?;
@@ -291,7 +293,8 @@ fn token_source(get_config: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>)
     }
     let module = jaas.map(parse_login_module).transpose().map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
     let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
-    // Kafka 4.1 added dedicated configs for these (KIP-1139). The JAAS options are the older form.
+    // Kafka 4.1 added dedicated configs for the OAuth client settings (KIP-1139). Fall back to the older JAAS options
+    // if those configs are not set.
     let either = |config: &str, older: &str| {
         get_config(config).filter(|get_config| !get_config.is_empty()).or_else(|| option(older))
     };

@@ -1,7 +1,7 @@
 //! Requests to the other nodes of a cluster. The transport is injected, so that a simulation can replace the network.
 //!
-//! Every request completes with exactly one response or error. An exited process is distinguished from an unresponsive
-//! one: its connections close, and a new one is refused.
+//! Every request completes with exactly one response or error. A node whose process has exited can be told apart from a
+//! node that is merely unresponsive: an exited node's connections close, and new connections to it are refused.
 
 use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, EncodedBody, ResponseBody};
 use crate::outbound::client_security::ClientSecurity;
@@ -23,12 +23,12 @@ use tokio::time::{Duration, Instant};
 const MAX_QUEUED_REQUESTS: usize = 256;
 /// Timeout for connecting. It is short because the nodes of a cluster are close to each other.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Minimum interval between log messages about a node that rejects this one.
+/// The minimum interval between log messages reporting that another node rejected this node's connection.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// Backoff after a failed connection to a watched node.
+/// The backoff after a failed connection attempt to a node that is being monitored for process exit.
 const WATCH_BACKOFF: Duration = Duration::from_millis(200);
-/// Maximum connection attempts of a watch per backoff period. A proxy in front of a dead node accepts each and closes
-/// it immediately.
+/// The maximum number of connection attempts per backoff period when monitoring a node for process exit. The limit
+/// prevents a busy loop when a proxy in front of a dead node accepts each connection and closes it immediately.
 const MAX_WATCH_ATTEMPTS: u32 = 8;
 
 /// The address at which a node listens for other nodes.
@@ -102,8 +102,8 @@ pub enum PeerError {
 /// Callback for a request's result. It is called once and must not block.
 pub type ResponseCallback = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Send>;
 
-/// Callback that is invoked repeatedly while nothing listens at an address. The argument tells whether anything has
-/// listened there since the watch started.
+/// A callback that is invoked repeatedly while connections to a monitored address are refused. Its argument is true if
+/// a process has listened at that address at any time since monitoring started.
 pub type PeerExitCallback = Box<dyn Fn(bool) + Send + Sync>;
 
 /// A guard that stops watching a node when dropped.
@@ -114,7 +114,8 @@ pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// Sends a request. Requests to one address are sent in the order of these calls.
     fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback);
 
-    /// Calls `on_exit` whenever nothing listens at `address`, until the result is dropped.
+    /// Monitors `address` until the returned guard is dropped, and calls `on_exit` whenever no process is listening
+    /// there.
     fn watch(&self, address: &Address, on_exit: PeerExitCallback) -> WatchGuard;
 
     /// Runs the connections on the caller's event loop, which saves two thread switches per request. Has no effect
@@ -139,7 +140,8 @@ impl dyn PeerTransport {
         self.start_request(to, request, version, timeout)?.response(see).await
     }
 
-    /// Sends a request now, for a caller that awaits something else before it needs the response.
+    /// Sends a request immediately and returns a handle to its pending response, so that the caller can await something
+    /// else first.
     ///
     /// # Errors
     ///
@@ -200,7 +202,8 @@ impl fmt::Debug for SocketPeerTransport {
     }
 }
 
-/// The event loop for the connections: the caller's, or a dedicated thread that runs until this is dropped.
+/// The event loop that runs the connections. It is either the caller's event loop or a dedicated thread that stops when
+/// this value is dropped.
 struct Runtime {
     handle: Handle,
     _stop_on_drop: Option<oneshot::Sender<()>>,
@@ -316,8 +319,8 @@ impl RequestQueue {
         true
     }
 
-    /// Times out queued requests while `connecting` runs. The kernel of a frozen process still accepts connections, so
-    /// a handshake may take far longer than their timeouts.
+    /// Awaits `connecting`, and meanwhile fails any queued requests whose timeouts expire. The kernel still accepts
+    /// connections for a frozen process, so the handshake may take far longer than the request timeouts.
     async fn expire_while_connecting<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
         loop {
             let first = self.queued.iter().map(|(deadline, _)| *deadline).zip(0..).min();
@@ -350,7 +353,8 @@ async fn run_connection(address: String, options: ChannelOptions, commands: mpsc
             && !matches!(error, ChannelError::Connect { is_refused: true, .. })
             && logged_at.is_none_or(|logged_at| logged_at.elapsed() > REJECTION_LOG_INTERVAL)
         {
-            // A wrong certificate or password prevents the cluster from starting, and nothing else would log the cause.
+            // Log the failure here. A wrong certificate or password prevents the cluster from starting, and no other
+            // code would log the cause.
             tracing::warn!(%error, "failed to connect to another node");
             logged_at = Some(Instant::now());
         }
@@ -391,8 +395,8 @@ async fn start_request(
     channel.start_encoded(*key, *version, body, *timeout).await
 }
 
-/// Converts a connection error to a peer error. After a close, it tries a new connection, since only that shows whether
-/// the process has exited.
+/// Converts a connection error to a peer error. If the connection was closed, first tries to reconnect, because only a
+/// refused connection shows that the peer's process has exited.
 async fn peer_error(address: &str, error: ChannelError) -> PeerError {
     match error {
         ChannelError::Connect { is_refused: true, .. } => PeerError::PeerExited,

@@ -4,8 +4,9 @@ fn remote_addr(ip: &str) -> SocketAddr {
     SocketAddr::new(ip.parse().expect("the address should parse"), 1)
 }
 
+/// Covers attack S13 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s13_per_ip_limit_applies_and_closing_frees_a_slot() {
+async fn connection_is_rejected_while_its_address_is_at_per_ip_limit() {
     let overrides = BTreeMap::from([("10.0.0.9".parse().expect("the address should parse"), 3)]);
     let quotas = ConnectionQuotas::new(QuotaLimits {
         max_connections_per_ip: 1,
@@ -32,8 +33,9 @@ async fn s13_per_ip_limit_applies_and_closing_frees_a_slot() {
     assert!(quotas.admit(remote_addr("10.0.0.9")).await.is_none());
 }
 
+/// Covers attack S13 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s13_connection_waits_for_slot_at_max_connections() {
+async fn connection_waits_for_slot_at_max_connections() {
     let quotas = ConnectionQuotas::new(QuotaLimits { connections_max: 1, ..QuotaLimits::default() });
     let first = quotas.admit(remote_addr("10.0.0.1")).await.expect("room");
     let mut second = Box::pin(quotas.admit(remote_addr("10.0.0.2")));

@@ -86,7 +86,7 @@ fn small_frame_has_priority_over_large_ones() {
 }
 
 #[test]
-fn one_holder_may_exceed_limit_when_all_holders_wait() {
+fn one_connection_may_exceed_memory_limit_when_all_others_holding_memory_wait() {
     let memory = RequestMemory::new(100);
     let (mut one, mut other) =
         (FakeConnection::new(&memory, LARGE_FRAME_BYTES), FakeConnection::new(&memory, LARGE_FRAME_BYTES));
@@ -129,10 +129,11 @@ fn dropped_reservation_releases_memory_and_queue_position() {
     assert_eq!((memory.used_bytes(), memory.state.lock().active), (0, 0));
 }
 
-/// Connections send frames of random sizes as fast as they are read, and woken ones resume in random order. All must
-/// finish. That requires exceeding the limit, but never by more than one frame.
+/// Connections receive frames of random sizes, and waiting connections resume in random order when woken. Every frame
+/// must complete. This sometimes requires exceeding the memory limit, but never by more than one frame.
+/// Covers attack S03 of `docs/internals/attacks.md`.
 #[test]
-fn s03_every_frame_completes_within_memory_bound() {
+fn every_frame_completes_with_memory_limit_exceeded_by_at_most_one_frame() {
     const FRAME_MAX: usize = 4 << 20;
     const LIMIT: usize = 6 << 20;
     let mut beyond = 0;

@@ -53,20 +53,20 @@ async fn running_timer_is_not_reset_for_later_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ready_event_takes_no_timer() {
+async fn event_that_is_already_ready_does_not_use_a_timer() {
     let timers = TimerPool::default();
     assert_eq!(timers.timeout(SECOND, ready(7)).await, Some(7));
     assert_eq!(idle_count(&timers), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn event_wins_tie_with_deadline() {
+async fn event_at_exact_deadline_is_returned_instead_of_timeout() {
     let timers = TimerPool::default();
     assert_eq!(timers.timeout(SECOND, sleep_for(SECOND)).await, Some(()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_waits_get_own_timers_and_pool_is_bounded() {
+async fn pool_keeps_bounded_number_of_timers_after_many_concurrent_waits() {
     let timers = TimerPool::default();
     let mut cx = Context::from_waker(Waker::noop());
     {

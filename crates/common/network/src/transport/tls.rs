@@ -25,7 +25,8 @@ use tokio::time::Duration;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream, server};
 use types::ConfigError;
 
-/// Timeout for a client's handshake. A slow client holds a socket and a connection slot (S13).
+/// The timeout for a client's TLS handshake. It is needed because a slow client occupies a socket and counts against
+/// the connection limit (S13 in docs/internals/attacks.md).
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum size of one connection's buffered TLS records, in bytes.
@@ -75,7 +76,8 @@ impl<C> ReloadableTlsConfig<C> {
                 tracing::error!(files = %format_paths(&now), %reason, "failed to reload TLS files; keeping the previous ones")
             }
         }
-        // A file that is only partly written now will change again and trigger another reload.
+        // Record the new file state even if loading fails. A file that is only partly written now will change again,
+        // which triggers another reload.
         *seen = now;
     }
 }

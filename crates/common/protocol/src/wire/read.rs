@@ -11,12 +11,14 @@ pub const MAX_ARRAY_ELEMENTS: usize = 1_000_000;
 pub const MAX_TAGGED_FIELDS: u32 = 10_000;
 /// The maximum string length in bytes, compact or not, as in Kafka.
 const STRING_BYTES_MAX: usize = 0x7fff;
-/// Allocation budget per received byte, for the start of a frame. It is enough for arrays of three-letter names.
+/// How many bytes the decoder may allocate per byte received, for the first MiB of a frame. This is enough even for an
+/// array of three-character names, which takes much more space in memory than on the wire.
 const ALLOC_BUDGET_PER_BYTE: usize = 16;
 /// Number of bytes at the start of a frame that get the higher per-byte budget (1 MiB).
 const HIGH_BUDGET_PREFIX_BYTES: usize = 1 << 20;
-/// Allocation budget per byte beyond the first MiB. No legitimate frame that large consists of three-letter names
-/// (S07).
+/// How many bytes the decoder may allocate per byte received, beyond the first MiB of a frame. This is lower than for
+/// the first MiB, because no legitimate frame of that size consists only of very short names (S07 in
+/// docs/internals/attacks.md).
 const ALLOC_BUDGET_PER_TAIL_BYTE: usize = 4;
 /// Additional fixed allocation budget, so that small messages never reach the limit.
 const BASE_ALLOC_BUDGET: usize = 64 * 1024;
@@ -279,11 +281,13 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<Vec<T>>, DecodeError> {
         let Some(count) = self.length(compact)? else { return Ok(None) };
         self.charge_allocation(count, size_of::<T>())?;
-        // As in Kafka: every element takes at least one byte, so this count is impossible.
+        // Every element takes at least one byte, so a count greater than the number of remaining bytes is invalid.
+        // Kafka makes the same check.
         if count > self.remaining() {
             return Err(DecodeError::Truncated { needed: count, remaining: self.remaining() });
         }
-        // Allocate once. The budget already covers it, and growing would briefly use up to three times as much.
+        // Allocate the full capacity up front. It has already been charged to the allocation budget, and growing the
+        // vector instead would briefly use up to three times as much memory.
         let mut elements = Vec::with_capacity(count);
         for _ in 0..count {
             elements.push(element(self)?);

@@ -10,8 +10,9 @@ pub enum Records<'a> {
     Null,
     /// The batches' bytes.
     Bytes(Cow<'a, [u8]>),
-    /// A number of bytes that the sender reads from a file. Only the length is written, and a
-    /// [`Splice`](crate::wire::Splice) marks the position. Decoding never produces this variant.
+    /// The length of record batches that will be sent directly from a file. The encoder writes only the length, and
+    /// adds a [`Splice`](crate::wire::Splice) that marks where the file's bytes belong. Decoding never produces this
+    /// variant.
     Spliced(usize),
 }
 

@@ -12,7 +12,8 @@ type Field = (u32, Vec<u8>);
 pub struct UnknownTags(Option<Box<Vec<Field>>>);
 
 impl UnknownTags {
-    /// Creates a set with one field, for an extension that both sides know by its tag and others skip (KIP-482).
+    /// Creates a set with a single tagged field. Use it for a protocol extension: peers that know the tag read the
+    /// field, and all other peers skip it (KIP-482).
     #[must_use]
     pub fn single(tag: u32, value: Vec<u8>) -> Self {
         let mut tags = Self::default();

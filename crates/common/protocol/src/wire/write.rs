@@ -8,16 +8,17 @@ use types::Uuid;
 /// The reason why a message cannot be encoded in a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodeError {
-    /// A field is set, but the version lacks it and it is not ignorable.
+    /// A field has a non-default value, but it does not exist in this version and the schema does not mark it as
+    /// ignorable.
     UnsupportedField {
-        /// `Message.field`.
+        /// The name of the field, in the form `Message.field`.
         field: &'static str,
         /// The requested version.
         version: i16,
     },
     /// A field is null in a version in which it is not nullable.
     NotNullable {
-        /// `Message.field`.
+        /// The name of the field, in the form `Message.field`.
         field: &'static str,
         /// The requested version.
         version: i16,
@@ -47,7 +48,8 @@ impl std::error::Error for EncodeError {}
 pub trait Sink {
     /// Appends `bytes`.
     fn put(&mut self, bytes: &[u8]);
-    /// Marks the position of `len` bytes that are sent from elsewhere.
+    /// Notes that `len` bytes belong at the current position but will be sent from elsewhere, such as a file, instead
+    /// of being written to this sink.
     fn splice(&mut self, len: usize);
 
     /// Writes a boolean.
@@ -70,8 +72,8 @@ pub trait Sink {
     fn i32(&mut self, value: i32) {
         self.put(&value.to_be_bytes());
     }
-    /// Writes the quota throttle time in milliseconds (KIP-219). Its final value is known only after the response is
-    /// encoded.
+    /// Writes the quota throttle time in milliseconds (KIP-219). This is a separate method so that a sink can remember
+    /// the field's position, because the final value is known only after the response has been encoded.
     #[inline]
     fn throttle_time_ms(&mut self, ms: i32) {
         self.i32(ms);
@@ -161,7 +163,8 @@ pub trait Sink {
         self.put(bytes.unwrap_or_default());
         Ok(())
     }
-    /// Writes records, or just their length and a splice mark.
+    /// Writes a `records` field. For batches that are sent directly from a file, writes only their length and marks the
+    /// position where their bytes belong.
     ///
     /// # Errors
     ///
@@ -197,9 +200,11 @@ pub trait Sink {
         self.unknown_tags_in(tags, ..)
     }
 
-    /// Writes the unknown fields whose tags are in `range`, between known ones.
+    /// Writes the unknown tagged fields whose tags are in `range`. This lets the caller interleave unknown and known
+    /// fields in ascending tag order.
     ///
     /// # Errors
+    ///
     /// [`EncodeError::TooLong`].
     fn unknown_tags_in(&mut self, tags: &UnknownTags, range: impl RangeBounds<u32>) -> Result<(), EncodeError> {
         for (tag, value) in tags.iter().filter(|(tag, _)| range.contains(tag)) {
@@ -215,7 +220,7 @@ pub trait Sink {
 pub struct LengthSink(usize);
 
 impl LengthSink {
-    /// Returns the number of bytes counted, including spliced ones.
+    /// Returns the number of bytes counted, including bytes that will be sent directly from a file.
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "this is a byte count, not a container")]
     pub fn len(self) -> usize {

@@ -123,9 +123,10 @@ fn truncated_input_and_negative_versions_are_rejected() {
     assert_eq!(assignment_bytes(&ConsumerProtocolAssignment::default(), -1), error);
 }
 
-/// Members can send arbitrary bytes. They must either be rejected or survive a round trip.
+/// Group members can send arbitrary bytes as a subscription or assignment. Such bytes must either fail to decode, or
+/// decode to a value that survives re-encoding.
 #[test]
-fn corrupt_bytes_are_rejected_or_round_trip() {
+fn corrupt_bytes_either_fail_to_decode_or_round_trip() {
     let mut rng = SeededRng::new(848);
     for Vector { bytes, .. } in vectors() {
         for _ in 0..200 {

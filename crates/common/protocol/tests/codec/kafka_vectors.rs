@@ -15,20 +15,20 @@ const FILES: &[&str] = &[
     include_str!("../../vectors/metadata.txt"),
     include_str!("../../vectors/log.txt"),
 ];
-/// The values that Kafka reads from the filled vector of the newest version of each message.
+/// The field values that Kafka decodes from the fully populated test vector for the newest version of each message.
 const VALUES: &str = include_str!("../../vectors/values.txt");
 
 /// The bytes that Kafka writes for one message, identical across a range of versions.
 pub(super) struct Vector {
     pub(super) message: &'static str,
-    /// `default`, `filled`, `nulls` or `older`.
+    /// The kind of test vector: `default`, `filled`, `nulls` or `older` (see `vectors/README.md`).
     pub(super) kind: &'static str,
     pub(super) versions: RangeInclusive<i16>,
     /// The encoded message. Empty if these versions cannot represent it.
     pub(super) bytes: Vec<u8>,
     /// Whether Kafka refuses to write the message in these versions.
     pub(super) rejected_by_kafka: bool,
-    /// FNV-1a of the canonical values that Kafka reads from the bytes.
+    /// The FNV-1a hash of the field values that Kafka decodes from `bytes`, in canonical text form.
     values: u64,
 }
 
@@ -129,9 +129,9 @@ fn kafka_vectors_round_trip() {
     });
 }
 
-/// Each field, by name, has the value that Kafka's class has after decoding the same bytes. Only this test catches two
-/// fields swapped in both directions, or a wrong default for a field that a version lacks, since those round-trip
-/// unchanged.
+/// Checks that each field has the same value as the field of the same name in Kafka's class, after decoding the same
+/// bytes. Round-trip tests would miss two kinds of bug that this test catches: two fields that are swapped in both the
+/// encoder and the decoder, and a wrong default for a field that a version lacks.
 #[test]
 fn decoded_field_values_match_kafka() {
     check_each_vector(|vector, version, codec| {
@@ -147,7 +147,7 @@ fn decoded_field_values_match_kafka() {
 /// A fully populated message is encoded in each of its versions. Fields that a version lacks are dropped or rejected,
 /// as in Kafka.
 #[test]
-fn older_versions_drop_or_reject_fields_like_kafka() {
+fn encoding_in_older_version_handles_unsupported_fields_like_kafka() {
     let (vectors, kafka) = vectors();
     let older = || vectors.iter().filter(|vector| vector.kind == "older");
     let newest = older().filter(|vector| vector.versions.contains(kafka[vector.message].end()));
@@ -177,8 +177,8 @@ fn older_versions_drop_or_reject_fields_like_kafka() {
     assert!(rejected > 100, "only {rejected} vectors were rejected");
 }
 
-/// Compares the newest version of each message with Kafka's full values rather than a hash, so that a difference is
-/// readable.
+/// Compares the newest version of each message with the full text of Kafka's values rather than with a hash, so that a
+/// failure shows which field differs.
 #[test]
 fn newest_version_values_match_kafka() {
     let vectors = vectors().0;

@@ -1,5 +1,6 @@
-//! Differential tests against the `kafka-protocol` crate, another codec generated from Kafka's schemas. Its output must
-//! round-trip through this codec unchanged, for Kafka's vectors and for mutations of them that cover more values.
+//! Differential tests against the `kafka-protocol` crate, an independent codec generated from Kafka's schemas. Whatever
+//! that crate encodes must round-trip through Thalweg's codec unchanged. The inputs are Kafka's test vectors, plus
+//! mutations of those vectors to cover more values.
 
 use super::kafka_vectors::{Vector, codec, vectors};
 use bytes::{Bytes, BytesMut};
@@ -12,18 +13,18 @@ use types::SeededRng;
 /// Mutations tried for each vector and version.
 const MUTATIONS_PER_VECTOR: usize = 24;
 
-/// Ways in which the other codec deviates from Kafka 4.4, whose classes generated the vectors.
+/// Ways in which the `kafka-protocol` crate deviates from Kafka 4.4, whose message classes generated the test vectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CodecDeviation {
-    /// Its API table lists the version because the response has it, but its request rejects the version as too new. It
-    /// omits a request's latest version while Kafka marks that as unstable.
+    /// The `kafka-protocol` crate lists the version in its API table and supports it for the response, but rejects it
+    /// for the request. That crate omits a request's latest version while Kafka marks the version as unstable.
     RequestLacksVersion,
-    /// It treats a nullable struct as null unless the presence byte is 1. Kafka and Thalweg do so only if the byte is
-    /// negative.
+    /// The `kafka-protocol` crate treats a nullable struct as null unless its presence byte is 1. Kafka and Thalweg
+    /// treat it as null only if that byte is negative.
     PresenceByte,
 }
 
-/// All known differences, verified by [`known_deviations_still_exist`].
+/// All known differences, verified by [`listed_deviations_of_kafka_protocol_crate_still_exist`].
 const KNOWN_DEVIATIONS: &[(&str, i16, CodecDeviation)] = &[
     ("InitProducerIdRequest", 6, CodecDeviation::RequestLacksVersion), // KIP-939: prepared transactions
     ("OffsetCommitRequest", 10, CodecDeviation::RequestLacksVersion),  // topic IDs instead of names
@@ -51,7 +52,7 @@ fn shared_api(message: &str, version: i16) -> Option<(TheirKey, bool)> {
     (versions.min..=versions.max).contains(&version).then_some((theirs, is_request))
 }
 
-/// Decodes and re-encodes `bytes` with the other codec.
+/// Decodes and re-encodes `bytes` with the `kafka-protocol` crate.
 fn other_codec_round_trip(api: (TheirKey, bool), bytes: &[u8], version: i16) -> Result<Vec<u8>, String> {
     let (mut read, mut written) = (Bytes::copy_from_slice(bytes), BytesMut::new());
     let done = match api {
@@ -80,7 +81,7 @@ fn check_shared_vectors(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, b
 }
 
 #[test]
-fn other_codec_output_round_trips() {
+fn bytes_encoded_by_kafka_protocol_crate_round_trip_unchanged() {
     check_shared_vectors(|vector, version, codec, api| {
         if known_deviation(vector.message, version) == Some(CodecDeviation::RequestLacksVersion) {
             return Ok(());
@@ -94,7 +95,7 @@ fn other_codec_output_round_trips() {
 }
 
 #[test]
-fn both_codecs_encode_mutated_vectors_identically() {
+fn kafka_protocol_crate_and_thalweg_encode_mutated_vectors_identically() {
     let mut rng = SeededRng::new(18);
     let mut compared = 0;
     check_shared_vectors(|vector, version, codec, api| {
@@ -108,13 +109,14 @@ fn both_codecs_encode_mutated_vectors_identically() {
                 let at = rng.below(bytes.len().max(1) as u64) as usize;
                 bytes[at..].iter_mut().take(1).for_each(|byte| *byte = rng.next_u64() as u8);
             }
-            // The other codec trusts every length, so it gets only input that ours accepts.
+            // The `kafka-protocol` crate does not validate lengths, so pass it only input that Thalweg's codec accepts.
             if (codec.describe)(&bytes, version).is_err() {
                 continue;
             }
             let ours = (codec.round_trip)(&bytes, version).unwrap();
             if known == Some(CodecDeviation::PresenceByte) {
-                // Our encoding uses a presence byte that both codecs interpret alike.
+                // Use Thalweg's re-encoded bytes as the input, because their presence bytes for nullable structs have
+                // values that both codecs interpret the same way.
                 bytes.clone_from(&ours);
             }
             let written =
@@ -130,7 +132,7 @@ fn both_codecs_encode_mutated_vectors_identically() {
 }
 
 #[test]
-fn known_deviations_still_exist() {
+fn listed_deviations_of_kafka_protocol_crate_still_exist() {
     for &(message, version, differs) in KNOWN_DEVIATIONS {
         let codec = codec(message);
         let api = shared_api(message, version)
@@ -144,7 +146,8 @@ fn known_deviations_still_exist() {
                 filled.any(|one| other_codec_round_trip(api, &one.bytes, version).is_ok())
             }
             CodecDeviation::PresenceByte => !filled.any(|one| {
-                // Find a byte for which our codec treats 2 like 1, but theirs does not.
+                // Find a presence byte: a byte with value 1 that can be changed to 2 without affecting Thalweg's codec,
+                // while the `kafka-protocol` crate then decodes the message differently.
                 let changed = (0..one.bytes.len()).filter(|&at| one.bytes[at] == 1).map(|at| {
                     let mut bytes = one.bytes.clone();
                     bytes[at] = 2;
@@ -160,7 +163,7 @@ fn known_deviations_still_exist() {
 }
 
 #[test]
-fn both_codecs_agree_on_header_versions() {
+fn header_versions_match_kafka_protocol_crate() {
     let mut compared = 0;
     for theirs in (0..1_000).filter_map(|code| TheirKey::try_from(code).ok()) {
         let ours =

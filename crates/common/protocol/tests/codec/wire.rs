@@ -17,8 +17,9 @@ fn padded_request(head: &[u8], fill: u8, tail: usize) -> Vec<u8> {
     bytes
 }
 
+/// Covers attack S04 of `docs/internals/attacks.md`.
 #[test]
-fn s04_lengths_beyond_frame_are_rejected_before_allocation() {
+fn lengths_beyond_frame_are_rejected_before_allocation() {
     let huge = i32::MAX.to_be_bytes();
     assert_eq!(Reader::new(&huge).array(false, |r| r.i8()), Err(DecodeError::TooManyElements(i32::MAX as usize)));
     assert!(matches!(Reader::new(&huge).bytes(false), Err(DecodeError::Truncated { .. })));
@@ -27,19 +28,22 @@ fn s04_lengths_beyond_frame_are_rejected_before_allocation() {
     assert_eq!(Reader::new(&million).array(false, |r| r.i64()), Err(DecodeError::AllocationLimit));
 }
 
+/// Covers attack S07 of `docs/internals/attacks.md`.
 #[test]
-fn s07_large_frame_has_allocation_budget_of_4x_not_16x() {
+fn allocation_budget_per_byte_drops_from_16_to_4_after_first_mib() {
     let element = |r: &mut Reader<'_>| r.i8().map(|_| [0_u8; 24]);
     let frame = |count: usize, further: usize| padded_request(&(count as i32).to_be_bytes(), 0, count + further);
-    // 24 bytes per input byte exceeds the budget, unless the frame has enough other bytes.
+    // Each one-byte element allocates 24 bytes. That exceeds the allocation budget, unless the frame contains enough
+    // additional bytes to raise the budget.
     assert_eq!(Reader::new(&frame(900_000, 0)).array(false, element), Err(DecodeError::AllocationLimit));
     assert!(Reader::new(&frame(900_000, 2 << 20)).array(false, element).is_ok());
     assert_eq!(Reader::new(&frame(1_000_000, 1 << 20)).array(false, element), Err(DecodeError::AllocationLimit));
     assert!(Reader::new(&frame(1_000_000, 2 << 20)).array(false, element).is_ok());
 }
 
+/// Covers attack S04 of `docs/internals/attacks.md`.
 #[test]
-fn s04_array_with_more_elements_than_bytes_is_rejected_early() {
+fn array_with_more_elements_than_bytes_is_rejected_before_reading_elements() {
     let mut read = 0;
     let result = Reader::new(&[0, 0, 0, 5, 1, 2, 3, 4]).array(false, |r| {
         read += 1;
@@ -48,8 +52,9 @@ fn s04_array_with_more_elements_than_bytes_is_rejected_early() {
     assert_eq!((result, read), (Err(DecodeError::Truncated { needed: 5, remaining: 4 }), 0));
 }
 
+/// Covers attack S04 of `docs/internals/attacks.md`.
 #[test]
-fn s04_compact_string_has_same_length_limit_as_plain_string() {
+fn compact_string_has_same_length_limit_as_plain_string() {
     let text = |len: usize| {
         let mut writer = Writer::default();
         writer.uvarint(len as u32 + 1);
@@ -59,8 +64,9 @@ fn s04_compact_string_has_same_length_limit_as_plain_string() {
     assert_eq!(Reader::new(&text(0x8000)).string(true), Err(DecodeError::InvalidLength(0x8000)));
 }
 
+/// Covers attack S04 of `docs/internals/attacks.md`.
 #[test]
-fn s04_unexpected_null_and_negative_lengths_are_rejected() {
+fn unexpected_null_and_negative_lengths_are_rejected() {
     assert_eq!(Reader::new(&[0xff, 0xff]).string(false), Err(DecodeError::InvalidLength(-1)));
     assert_eq!(Reader::new(&[0xff, 0xfe]).nullable_string(false), Err(DecodeError::InvalidLength(-2)));
     assert_eq!(Reader::new(&[0xff; 4]).array(false, |r| r.i8()), Err(DecodeError::InvalidLength(-1)));
@@ -69,8 +75,9 @@ fn s04_unexpected_null_and_negative_lengths_are_rejected() {
     assert_eq!(Reader::new(&[0]).nullable_string(true), Ok(None));
 }
 
+/// Covers attack S05 of `docs/internals/attacks.md`.
 #[test]
-fn s05_overlong_varints_are_rejected() {
+fn overlong_varints_are_rejected() {
     assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x0f]).uvarint(), Ok(u32::MAX));
     assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x1f]).uvarint(), Err(DecodeError::InvalidVarint));
     assert_eq!(Reader::new(&[0x80; 10]).uvarint(), Err(DecodeError::InvalidVarint));
@@ -83,8 +90,9 @@ fn tags(bytes: &[u8]) -> Result<UnknownTags, DecodeError> {
     Ok(unknown)
 }
 
+/// Covers attack S06 of `docs/internals/attacks.md`.
 #[test]
-fn s06_tagged_fields_are_bounded_and_ordered() {
+fn tagged_fields_with_invalid_count_order_or_size_are_rejected() {
     assert_eq!(tags(&[2, 1, 1, 7, 3, 0]).unwrap().iter().collect::<Vec<_>>(), [(1, &[7_u8][..]), (3, &[])]);
     assert_eq!(tags(&[2, 3, 0, 3, 0]), Err(DecodeError::UnorderedTag(3)));
     assert_eq!(tags(&[2, 3, 0, 1, 0]), Err(DecodeError::UnorderedTag(1)));
@@ -97,21 +105,23 @@ fn s06_tagged_fields_are_bounded_and_ordered() {
     assert_eq!(longer_than_its_value, Err(DecodeError::TrailingBytes(1)));
 }
 
+/// Covers attacks S07, S08 of `docs/internals/attacks.md`.
 #[test]
-fn s07_s08_array_of_tiny_elements_exceeds_budget() {
+fn array_of_many_tiny_elements_exceeds_allocation_budget() {
     // A million empty topic names of one byte each would allocate 48 MB from 1 MB of input.
     let bytes = padded_request(&[0xc0, 0x84, 0x3d], 1, 1 << 20);
     assert_eq!(MetadataRequest::decode(&mut Reader::new(&bytes), 9), Err(DecodeError::AllocationLimit));
 }
 
+/// Covers attack S05 of `docs/internals/attacks.md`.
 #[test]
-fn s05_eight_byte_request_cannot_crash_process() {
+fn tiny_request_that_declares_huge_array_is_rejected() {
     let bytes = [0xff, 0xff, 0xff, 0xff, 0x07, 0, 0, 0];
     assert!(MetadataRequest::decode(&mut Reader::new(&bytes), 9).is_err());
 }
 
 #[test]
-fn spliced_records_count_toward_length_and_record_a_splice() {
+fn records_sent_from_file_count_toward_encoded_length() {
     let partition = PartitionData { records: Records::Spliced(1_000), ..PartitionData::default() };
     let topic = FetchableTopicResponse { partitions: vec![partition], ..FetchableTopicResponse::default() };
     let response = FetchResponse { responses: vec![topic], ..FetchResponse::default() };
@@ -136,7 +146,8 @@ fn counted_length_matches_written_length() {
     }
 }
 
-/// PartitionChangeRecord has tag 8 since version 1 and tags 6 and 7 since version 2 (found by fuzzing).
+/// Regression test for a bug found by fuzzing. PartitionChangeRecord has tag 8 since version 1, but tags 6 and 7 only
+/// since version 2. In version 1, unknown tags 6 and 7 must therefore be written before the known tag 8.
 #[test]
 fn unknown_tags_are_written_in_tag_order() {
     for (version, tag) in [(1, 6), (1, 7), (1, 9), (1, 100), (0, 6), (0, 8), (0, 9)] {
@@ -154,8 +165,8 @@ fn unknown_tags_are_written_in_tag_order() {
     }
 }
 
-/// For every message and version, random bytes that decode can be re-encoded and then round-trip unchanged. Nothing
-/// panics.
+/// For every message and version, decoding random bytes must not panic. If the bytes decode, the result must re-encode
+/// to bytes that round-trip unchanged.
 #[test]
 fn random_bytes_round_trip_or_fail_for_every_message() {
     let mut rng = SeededRng::new(4);
@@ -164,7 +175,8 @@ fn random_bytes_round_trip_or_fail_for_every_message() {
         for version in codec.min_version..=codec.max_version {
             for round in 0..40_u64 {
                 let len = rng.below(400) as usize;
-                // Small numbers make short lengths, so that the decoder gets past the first array.
+                // Use mostly small byte values, because they decode as short lengths, which lets the decoder get past
+                // the first array.
                 let spread = [1, 2, 3, 5, 256][(round % 5) as usize];
                 let mut bytes: Vec<u8> = (0..len).map(|_| rng.below(spread) as u8).collect();
                 bytes.resize(len + 3_000, if round % 2 == 0 { 0 } else { 1 });

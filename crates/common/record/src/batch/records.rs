@@ -58,8 +58,8 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// An iterator over a record's headers. They are already validated, so it cannot fail. As in Java, invalid UTF-8 in a
-/// key is replaced; no broker rejects such keys.
+/// An iterator over a record's headers. Iteration cannot fail, because the headers have already been validated. Brokers
+/// accept header keys that are not valid UTF-8, so invalid bytes are replaced with U+FFFD, as in Java.
 #[derive(Clone, Debug)]
 pub struct HeaderIter<'a> {
     rest: FieldCursor<'a>,
@@ -128,7 +128,8 @@ impl<'a> Iterator for RecordIter<'a> {
     }
 }
 
-/// Visits the records until `visit` breaks, holding one record of a compressed batch at a time.
+/// Calls `visit` for each record until it returns `Break`. For a compressed batch, only one record is held in memory at
+/// a time.
 pub(crate) fn visit_records(
     header: &BatchHeader,
     codec: Codec,
@@ -163,9 +164,9 @@ pub(crate) fn visit_records(
     Ok(())
 }
 
-/// Calls `visit` with each record's timestamp and offset, until it breaks. For a compressed batch, only the
-/// decompression window is held, so a lookup by timestamp uses constant memory regardless of record size (S16). Its
-/// keys, values and headers are skipped.
+/// Calls `visit` with each record's timestamp and offset until it returns `Break`, skipping keys, values and headers. A
+/// compressed batch is read through a fixed-size buffer, so a lookup by timestamp uses constant memory regardless of
+/// record size (S16 in docs/internals/attacks.md).
 pub(crate) fn visit_timestamps(
     header: &BatchHeader,
     codec: Codec,
@@ -209,7 +210,7 @@ fn timestamp_and_offset(header: &BatchHeader, timestamp_delta: i64, offset_delta
 /// Maximum size of a record's leading fields: length, attributes, timestamp delta and offset delta.
 const MAX_RECORD_PREFIX_BYTES: usize = 5 + 1 + 10 + 5;
 
-/// A window over decompressed bytes. It grows with the data read until it holds a complete record.
+/// A sliding buffer over a stream of decompressed bytes. It grows as data is read, until it holds one complete record.
 struct Stream<'a, 'w> {
     source: Reader<'a>,
     window: &'w mut Vec<u8>,
@@ -234,7 +235,7 @@ impl Stream<'_, '_> {
         Ok(Ok(&self.window[start..self.start]))
     }
 
-    /// Returns the deltas of the next record and skips the rest of it.
+    /// Returns the timestamp delta and offset delta of the next record, and skips the record's remaining fields.
     fn next_deltas(&mut self, record_bytes_max: usize) -> Result<Result<(i64, i32), &'static str>, CompressError> {
         self.fill_at_least(MAX_RECORD_PREFIX_BYTES)?;
         let window = &self.window[self.start..self.end];
@@ -330,8 +331,8 @@ impl<'a> FieldCursor<'a> {
     #[inline]
     pub(crate) fn check_headers(&mut self, count: i32) -> Result<(), &'static str> {
         if count != 0 {
-            // A header takes at least two bytes, so reject a count above the remaining bytes before looping over it
-            // (S23).
+            // Each header takes at least two bytes, so a count greater than the number of remaining bytes is invalid.
+            // Reject it before looping over the headers (S23 in docs/internals/attacks.md).
             if usize::try_from(count).map_or(true, |count| count > self.0.len()) {
                 return Err("invalid header count");
             }

@@ -1,5 +1,6 @@
-//! gzip (RFC 1952) framing around raw deflate. The framing is implemented here so that the inflate and deflate contexts
-//! (40 KiB and 260 KiB) can be reused.
+//! gzip (RFC 1952) header and trailer handling around raw deflate data. This is implemented here rather than by a
+//! library so that the decompression context (40 KiB) and the compression context (260 KiB) can be reused across
+//! batches.
 
 use super::CompressError;
 use super::blocks::CHUNK;

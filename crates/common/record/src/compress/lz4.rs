@@ -103,7 +103,8 @@ impl<'a> Reader<'a> {
         let mark = u32::from_le_bytes(*self.take_chunk()?);
         if mark == 0 {
             if self.flags & FLAG_CONTENT_CHECKSUM != 0 {
-                // Kafka does not verify the content checksum either: the batch has its own CRC.
+                // Skip the frame's content checksum without verifying it, as Kafka does, because the batch has its own
+                // CRC.
                 let _content_checksum: &[u8; 4] = self.take_chunk()?;
             }
             self.finished = true;
@@ -124,8 +125,8 @@ impl<'a> Reader<'a> {
             self.stored = bytes;
             return Some(());
         }
-        // One LZ4 byte expands to at most 255 bytes, so the allocation is bounded by the bytes received, not by the
-        // declared block size.
+        // Limit the allocation by the bytes actually received instead of trusting the declared block size. One byte of
+        // LZ4 data expands to at most 255 bytes.
         let capacity = self.block_max.min(len.saturating_mul(255).saturating_add(64));
         if self.block.len() < capacity {
             self.block.resize(capacity, 0);

@@ -4,7 +4,8 @@ use super::blocks::{CHUNK, copy_prefix};
 use super::{Codec, CompressError, Compression, gzip, lz4, xerial, zstandard};
 use std::fmt;
 
-/// Buffers that grow beyond this size are freed after the batch, so that one outlier does not hold memory permanently.
+/// The maximum size of a buffer that is kept for reuse. Larger buffers are freed after the batch, so that one unusually
+/// large batch does not hold memory permanently.
 const MAX_RETAINED_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum size of a retained zstd context. Levels up to 19 use windows of up to 8 MiB.
 const MAX_RETAINED_ZSTD_BYTES: usize = 10 * 1024 * 1024;
@@ -14,7 +15,8 @@ const MAX_RETAINED_ZSTD_BYTES: usize = 10 * 1024 * 1024;
 #[derive(Default)]
 pub struct Scratch {
     pub(crate) contexts: Contexts,
-    /// Contexts for the target codec during recompression, which runs while the batch is being decompressed.
+    /// The codec contexts used to compress the output during recompression. They are separate because the input is
+    /// being decompressed at the same time.
     pub(crate) target: Contexts,
     pub(crate) window: Vec<u8>,
     pub(crate) records: Vec<u8>,

@@ -27,7 +27,7 @@ proptest! {
 }
 
 #[test]
-fn compression_levels_take_effect() {
+fn compression_level_affects_compressed_size() {
     let mut rng = types::SeededRng::new(3);
     let input: Vec<u8> = (0..30_000).flat_map(|_| format!("zone {} ", rng.below(500)).into_bytes()).collect();
     let size = |codec, level| {
@@ -56,7 +56,8 @@ fn contexts_are_reusable_across_codecs() {
                 let input = vec![round; 100_000 + usize::from(round) * 7];
                 let (mut packed, mut out) = (b"before".to_vec(), b"kept".to_vec());
                 scratch.compress(Compression { codec, level }, &input, &mut packed);
-                // An abandoned stream must not affect the next one.
+                // Leave the contexts in the middle of a truncated stream, to check that this does not affect the next
+                // stream.
                 let _ = scratch.decompress(codec, &packed[6..packed.len() - 3], 1 << 20, &mut Vec::new());
                 let _ = scratch.decompress(codec, &packed[6..], 1_000, &mut Vec::new());
                 scratch.decompress(codec, &packed[6..], 1 << 20, &mut out).unwrap();
@@ -104,7 +105,7 @@ fn concatenated_streams_decompress_as_one() {
 }
 
 #[test]
-fn gzip_headers_with_every_field_are_read() {
+fn gzip_header_with_all_optional_fields_is_accepted() {
     let mut packed = vec![0x1f, 0x8b, 8, 0x1e, 0, 0, 0, 0, 0, 3];
     packed.extend_from_slice(b"\x03\0abcname\0comment\0\x12\x34");
     let mut plain = Vec::new();
@@ -137,9 +138,9 @@ fn lz4_frame(flags: u8, block: u8, extra: &[u8], after_block: &[u8], end: &[u8])
     frame
 }
 
-/// KIP-57: the broker rejects frames that Kafka's consumers cannot read.
+/// The broker must reject LZ4 frames that Kafka's consumers cannot read (KIP-57).
 #[test]
-fn lz4_frames_are_read_as_kafka_reads_them() {
+fn lz4_frame_is_accepted_only_if_kafka_can_read_it() {
     let sum = twox_hash::XxHash32::oneshot(0, b"hello").to_le_bytes();
     let read = |frame: &[u8]| {
         let mut out = Vec::new();
@@ -169,8 +170,9 @@ fn lz4_frames_are_read_as_kafka_reads_them() {
     assert!(read(&bad_checksum).is_err());
 }
 
+/// Covers attack S16 of `docs/internals/attacks.md`.
 #[test]
-fn s16_decompression_bomb_stops_at_limit() {
+fn decompression_bomb_stops_at_limit() {
     let zeros = vec![0_u8; 64 << 20];
     for &codec in &[Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let (mut packed, mut out) = (Vec::new(), Vec::new());
@@ -181,7 +183,7 @@ fn s16_decompression_bomb_stops_at_limit() {
 }
 
 #[test]
-fn raw_snappy_is_read() {
+fn snappy_without_xerial_framing_is_decompressed() {
     let raw = snap::raw::Encoder::new().compress_vec(b"hello hello hello").unwrap();
     let mut out = Vec::new();
     decompress(Codec::Snappy, &raw, 100, &mut out).unwrap();

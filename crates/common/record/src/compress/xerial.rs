@@ -74,7 +74,8 @@ impl<'a> Reader<'a> {
             if self.rest.is_empty() {
                 return Ok(0);
             }
-            // The first four magic bytes are not a valid length, so a new frame cannot be mistaken for a block.
+            // Check for the start of a concatenated frame. This cannot be confused with a block, because the first four
+            // bytes of the magic are not a valid block length.
             if self.rest.starts_with(MAGIC) {
                 self.rest = self.rest.get(HEADER.len()..).ok_or(CORRUPT)?;
                 continue;

@@ -27,7 +27,7 @@ impl Contexts {
         let context = self.compressor.get_or_insert_with(CCtx::create);
         expect_ok(context.reset(ResetDirective::SessionAndParameters));
         expect_ok(context.set_parameter(CParameter::CompressionLevel(level)));
-        // Without the source size, level 22 would allocate 700 MiB regardless of the batch size.
+        // Tell zstd the input size in advance. Otherwise level 22 would allocate 700 MiB, however small the batch is.
         expect_ok(context.set_pledged_src_size(size.map(|size| size as u64)));
         Writer { context }
     }
@@ -37,7 +37,7 @@ impl Contexts {
         self.decompressor.as_ref().map_or(0, DCtx::sizeof) + self.compressor.as_ref().map_or(0, CCtx::sizeof)
     }
 
-    /// Frees contexts that have grown beyond what the lower levels need.
+    /// Frees any zstd context that uses more than `bytes_max` bytes, which happens only at high compression levels.
     pub(super) fn trim(&mut self, bytes_max: usize) {
         self.decompressor.take_if(|context| context.sizeof() > bytes_max);
         self.compressor.take_if(|context| context.sizeof() > bytes_max);
@@ -96,7 +96,8 @@ impl Writer<'_> {
     }
 }
 
-/// Unwraps the result of a call that fails only if memory runs out or the input size differs from the pledged size.
+/// Unwraps the result of a zstd call that can fail only if memory runs out, or if the input size differs from the size
+/// declared in advance.
 fn expect_ok(result: Result<usize, usize>) -> usize {
     result.unwrap_or_else(|code| panic!("zstd compression failed: {}", get_error_name(code)))
 }

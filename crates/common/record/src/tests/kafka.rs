@@ -43,7 +43,8 @@ fn owned(record: &RecordView<'_>) -> Owned {
     (record.offset.0, record.timestamp.0, key, value, headers.collect())
 }
 
-/// Reads the records with each of the three readers, asserts that they agree and returns the records.
+/// Reads a batch's records with each of the three record-reading methods, asserts that the results agree, and returns
+/// the records.
 fn read(name: &str, bytes: &[u8]) -> Vec<Owned> {
     let (batch, rest) = BatchView::parse(bytes).unwrap();
     batch.verify_crc().unwrap();

@@ -1,4 +1,4 @@
-//! Property tests: every reader can read every accepted batch, and unreadable batches are rejected.
+//! Property tests which check that validation accepts a batch only if every record-reading method can read it.
 
 use crate::{
     BATCH_OVERHEAD, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchView, Batches, Codec, Compression,
@@ -154,14 +154,16 @@ proptest! {
         let truncated = &bytes[..at.index(bytes.len())];
         prop_assert!(validate(truncated, &policy(None), &mut Scratch::default()).is_err());
         prop_assert!(BatchView::parse(truncated).is_err());
-        // Truncated records with a matching length and checksum.
+        // Also check that truncated records are rejected if the batch's length and checksum are corrected to match
+        // them.
         if truncated.len() >= BATCH_OVERHEAD {
             prop_assert!(validate(&fix_length_and_crc(truncated.to_vec()), &policy(None), &mut Scratch::default()).is_err());
         }
     }
 
+    /// Covers attack S17 of `docs/internals/attacks.md`.
     #[test]
-    fn s17_mutated_records_with_valid_crc_are_rejected_or_readable(
+    fn mutated_records_with_valid_crc_are_rejected_or_readable(
         records in proptest::collection::vec(record(), 1..6),
         compression in compression(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
@@ -186,7 +188,8 @@ proptest! {
             }
         }
         check_readable_if_accepted(&fix_length_and_crc(bytes), &mut scratch)?;
-        // The contexts remain usable after any batch.
+        // Decoding an invalid batch must not leave the reusable codec contexts in a broken state, so a valid batch must
+        // still be accepted.
         prop_assert!(check_readable_if_accepted(&build(compression, &records), &mut scratch)?);
     }
 
@@ -201,7 +204,7 @@ proptest! {
 
 /// The broker must not reject a header key that is not UTF-8. Consumers decode it lossily, as Java does.
 #[test]
-fn non_utf8_header_key_does_not_poison_the_partition() {
+fn batch_with_non_utf8_header_key_is_accepted_and_readable() {
     let record = Owned { timestamp: 1, key: None, value: None, headers: vec![("ab".into(), None)] };
     let mut bytes = build(Compression::NONE, &[record]);
     let at = bytes.len() - 3;
@@ -213,9 +216,11 @@ fn non_utf8_header_key_does_not_poison_the_partition() {
     assert_eq!(read_all(&bytes, &mut scratch).unwrap()[0].headers[0].0, "\u{fffd}b");
 }
 
-/// A length varint with more bytes than Kafka reads would break Java consumers if it were accepted.
+/// Validation must reject a length varint that has more bytes than Kafka's reader accepts, because Java consumers could
+/// not read the stored batch.
+/// Covers attack S17 of `docs/internals/attacks.md`.
 #[test]
-fn s17_overlong_length_varint_is_rejected() {
+fn overlong_length_varint_is_rejected() {
     let record = Owned { timestamp: 1, key: None, value: Some(b"v".to_vec()), headers: vec![] };
     for &codec in Codec::ALL {
         let mut bytes = build(Compression::new(codec), std::slice::from_ref(&record));

@@ -1,4 +1,5 @@
-//! Scans records without retaining them, either in a slice or in a decompressed stream through a small window.
+//! Scans records for validation without keeping them. The input is either a byte slice or a decompressed stream, which
+//! is read through a small buffer.
 
 use crate::batch::records::FieldCursor;
 use crate::compress::{CompressError, Reader};
@@ -17,7 +18,8 @@ pub(super) struct ScannedRecord {
     pub(super) has_key: bool,
 }
 
-/// The error that stopped a scan. Kept small because every step returns it.
+/// The error that stopped a record scan. The type is kept small for speed, because it is part of the return value of
+/// every parsing step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordScanError {
     /// A record is malformed, or bytes follow the last record.
@@ -52,8 +54,8 @@ pub(super) fn scan_slice(
 ) -> Result<(), (i32, RecordScanError)> {
     let mut rest = payload;
     for index in 0..count {
-        // `each` is called in two places so that the common case stays in registers. Going through memory would cost
-        // three times as much as reading the record.
+        // Call `each` separately in the fast and slow branches, so that the fast path keeps the record's fields in
+        // registers. Passing them through memory would cost three times as much as reading the record.
         if let Some((walk, after)) = read_record_fast(rest, index) {
             each(walk);
             rest = after;
@@ -68,10 +70,11 @@ pub(super) fn scan_slice(
 }
 
 /// Fast path: reads the record at the start of `bytes` if it has no headers and no varint longer than 3 bytes, and also
-/// returns the remaining bytes. Returns `None` for any other record, valid or not; [`read_record_body`] handles those.
+/// returns the remaining bytes. Returns `None` for any other record, whether valid or not; [`read_record_body`] handles
+/// those.
 ///
-/// Varints are read from fixed-size arrays, which need no bounds checks. An array may extend into the next record, but
-/// fields that do so fail the final comparison.
+/// Varints are read from fixed-size arrays to avoid bounds checks. Such an array may extend into the next record. That
+/// is safe, because a field that extends past the end of this record fails the final check against the record's length.
 #[inline(always)]
 fn read_record_fast(bytes: &[u8], index: i32) -> Option<(ScannedRecord, &[u8])> {
     let head: &[u8; 16] = bytes.first_chunk()?;
@@ -334,8 +337,9 @@ mod tests {
     }
 
     proptest! {
+        /// Covers attack S17 of `docs/internals/attacks.md`.
         #[test]
-        fn s17_fast_path_accepts_only_valid_records_and_matches_slow_path(
+        fn fast_path_accepts_only_valid_records_and_matches_slow_path(
             timestamp_delta in -20_000..20_000,
             index in 0..20_000,
             lengths in proptest::array::uniform2(prop_oneof![-1..4, 0..20_000]),

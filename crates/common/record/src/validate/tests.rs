@@ -52,7 +52,7 @@ fn rejection_code(bytes: &[u8], policy: &ProducePolicy) -> ErrorCode {
 }
 
 #[test]
-fn valid_batch_keeps_its_bytes() {
+fn storing_valid_batch_changes_only_base_offset_and_leader_epoch() {
     for &codec in Codec::ALL {
         let bytes = batch(options(codec), 3);
         let mut scratch = Scratch::default();
@@ -66,8 +66,9 @@ fn valid_batch_keeps_its_bytes() {
     }
 }
 
+/// Covers attack S17 of `docs/internals/attacks.md`.
 #[test]
-fn s17_wrong_counts_and_deltas_are_rejected() {
+fn wrong_record_counts_and_offset_deltas_are_rejected() {
     let good = batch(BatchOptions::default(), 3);
     let corruptions: [fn(&mut BatchHeader); 7] = [
         |h| h.last_offset_delta = 1,
@@ -94,15 +95,17 @@ fn wrong_max_timestamp_is_corrected() {
     BatchView::parse(&stored).unwrap().0.verify_crc().unwrap();
 }
 
+/// Covers attack S18 of `docs/internals/attacks.md`.
 #[test]
-fn s18_bad_checksum_is_corrupt_message() {
+fn bad_checksum_is_rejected_with_corrupt_message() {
     let mut bytes = batch(BatchOptions::default(), 3);
     *bytes.last_mut().unwrap() ^= 0x40;
     assert_eq!(rejection_code(&bytes, &policy()), ErrorCode::CorruptMessage);
 }
 
+/// Covers attack S19 of `docs/internals/attacks.md`.
 #[test]
-fn s19_control_batches_and_bad_producer_fields_are_rejected() {
+fn control_batches_and_bad_producer_fields_are_rejected() {
     let control = BatchOptions { control: true, ..BatchOptions::default() };
     assert_eq!(rejection_code(&batch(control, 1), &policy()), ErrorCode::InvalidRecord);
     let transactional = BatchOptions { transactional: true, ..BatchOptions::default() };
@@ -112,15 +115,17 @@ fn s19_control_batches_and_bad_producer_fields_are_rejected() {
     assert_eq!(rejection_code(&batch(no_sequence, 1), &policy()), ErrorCode::InvalidRecord);
 }
 
+/// Covers attack S20 of `docs/internals/attacks.md`.
 #[test]
-fn s20_two_batches_are_rejected() {
+fn two_batches_for_one_partition_are_rejected() {
     let mut bytes = batch(BatchOptions::default(), 1);
     bytes.extend(batch(BatchOptions::default(), 1));
     assert_eq!(rejection_code(&bytes, &policy()), ErrorCode::InvalidRecord);
 }
 
+/// Covers attack S21 of `docs/internals/attacks.md`.
 #[test]
-fn s21_out_of_range_timestamps_are_reported_per_record() {
+fn out_of_range_timestamps_are_reported_per_record() {
     let bytes = batch(BatchOptions::default(), 3);
     let early = ProducePolicy { now: NOW.plus_millis(-3_600_001), ..policy() };
     let rejection = validate(&bytes, &early, &mut Scratch::default()).unwrap_err();
@@ -136,8 +141,9 @@ fn s21_out_of_range_timestamps_are_reported_per_record() {
     assert_eq!(rejection_code(&claims, &policy()), ErrorCode::InvalidTimestamp);
 }
 
+/// Covers attack S22 of `docs/internals/attacks.md`.
 #[test]
-fn s22_compacted_topic_requires_keys() {
+fn compacted_topic_requires_keys() {
     let compacted = ProducePolicy { compacted: true, ..policy() };
     let rejection = validate(&batch(BatchOptions::default(), 3), &compacted, &mut Scratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidRecord);
@@ -168,9 +174,11 @@ fn raw_batch(codec: Codec, count: i32, payload: &[u8]) -> Vec<u8> {
     with_modified_header(&bytes, |h| (h.size, h.record_count, h.last_offset_delta) = (size, count, count - 1))
 }
 
-/// Covers every kind of malformed record, at sizes below and above the scan window.
+/// Covers every kind of malformed record, with values both smaller and larger than the buffer that is used to scan
+/// records.
+/// Covers attacks S17, S23 of `docs/internals/attacks.md`.
 #[test]
-fn s17_s23_malformed_records_are_rejected() {
+fn malformed_records_are_rejected() {
     for size in [3, 40_000] {
         let value = vec![b'v'; size];
         let len = size as i64;
@@ -210,9 +218,11 @@ fn s17_s23_malformed_records_are_rejected() {
     }
 }
 
-/// One invalid timestamp determines the batch's error code, and a record without a key gets no second error (KIP-467).
+/// If any record has an invalid timestamp, the whole batch fails with `INVALID_TIMESTAMP`. A record that has both a
+/// missing key and an invalid timestamp is reported only once, for the missing key (KIP-467).
+/// Covers attack S22 of `docs/internals/attacks.md`.
 #[test]
-fn s22_missing_key_and_invalid_timestamp_in_one_batch() {
+fn invalid_timestamp_error_takes_precedence_over_missing_key_error() {
     let both = ProducePolicy { compacted: true, timestamp_after_max_ms: 1, ..policy() };
     let rejection = validate(&batch(BatchOptions::default(), 3), &both, &mut Scratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidTimestamp);
@@ -220,8 +230,9 @@ fn s22_missing_key_and_invalid_timestamp_in_one_batch() {
     assert!(rejection.record_errors[0].1.contains("without key"), "{rejection:?}");
 }
 
+/// Covers attack S21 of `docs/internals/attacks.md`.
 #[test]
-fn s21_no_timestamp_is_accepted_and_lower_ones_are_not_the_max() {
+fn timestamp_bounds_exempt_minus_one_but_not_other_negative_timestamps() {
     let strict = ProducePolicy { timestamp_before_max_ms: 0, timestamp_after_max_ms: 0, ..policy() };
     let none = |timestamp| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -268,9 +279,10 @@ fn rejections_use_kafka_error_codes() {
     }
 }
 
-/// Scanning a decompression bomb uses one small window, regardless of the decompressed size.
+/// Scanning a decompression bomb needs only one small buffer, regardless of the decompressed size.
+/// Covers attack S16 of `docs/internals/attacks.md`.
 #[test]
-fn s16_decompression_bomb_is_scanned_in_constant_memory() {
+fn decompression_bomb_is_scanned_in_constant_memory() {
     let value = vec![0_u8; 8 << 20];
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(options(codec));
@@ -282,7 +294,8 @@ fn s16_decompression_bomb_is_scanned_in_constant_memory() {
         let roomy = ProducePolicy { batch_bytes_max: 1 << 30, ..policy() };
         validate(&bytes, &roomy, &mut scratch).unwrap();
         assert!(scratch.retained_bytes() < 3 << 20, "{codec:?} keeps {}", scratch.retained_bytes());
-        // A timestamp lookup also uses constant memory, which it could not if it buffered entire records.
+        // Looking up an offset by timestamp must also use constant memory, so the lookup must not buffer entire
+        // records.
         let (view, _) = BatchView::parse(&bytes).unwrap();
         assert_eq!(view.offset_of_max_timestamp(&mut scratch, i32::MAX as usize), Ok(Some(Offset(0))));
         assert!(
@@ -325,8 +338,9 @@ fn oversized_batch_is_rejected() {
 }
 
 /// Kafka's `max.decompressed.message.bytes` bounds each record of a compressed batch, not the batch.
+/// Covers attack S16 of `docs/internals/attacks.md`.
 #[test]
-fn s16_record_over_decompressed_limit_is_rejected() {
+fn record_over_decompressed_size_limit_is_rejected() {
     let value = vec![0_u8; 100_000];
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(options(codec));
@@ -343,9 +357,11 @@ fn s16_record_over_decompressed_limit_is_rejected() {
     }
 }
 
-/// All batches of a request share one limit. The bytes decompressed are reported even for a rejected batch.
+/// All batches of a request share one limit on decompressed bytes. The number of bytes decompressed is reported even if
+/// the batch is rejected.
+/// Covers attack S16 of `docs/internals/attacks.md`.
 #[test]
-fn s16_batch_over_remaining_request_budget_is_rejected() {
+fn batch_exceeding_remaining_decompression_budget_of_request_is_rejected() {
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(options(codec));
         for _ in 0..3 {
@@ -417,8 +433,9 @@ proptest! {
     }
 
     /// Malicious records with a valid checksum are either rejected or well-formed, and never cause a panic.
+    /// Covers attack S23 of `docs/internals/attacks.md`.
     #[test]
-    fn s23_hostile_payloads_do_not_panic(payload in proptest::collection::vec(any::<u8>(), 0..300), codec in 0_i16..8, count in any::<i32>()) {
+    fn hostile_payloads_do_not_panic(payload in proptest::collection::vec(any::<u8>(), 0..300), codec in 0_i16..8, count in any::<i32>()) {
         let mut bytes = batch(BatchOptions::default(), 1);
         bytes.truncate(61);
         bytes.extend_from_slice(&payload);

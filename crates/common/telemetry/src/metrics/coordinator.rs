@@ -14,12 +14,13 @@ pub struct CoordinatorMetrics {
     pub load_seconds: Histogram,
     /// Time to append a batch.
     pub append_seconds: Histogram,
-    /// Time from a batch's append until its responses can be sent.
+    /// Time from appending a batch until the responses that are waiting for that batch can be sent.
     pub commit_seconds: Histogram,
 }
 
 impl CoordinatorMetrics {
-    /// Renders `row` if it is one of these metrics under `prefix`. Returns whether it was.
+    /// Renders the metric that `row` defines if it is a coordinator metric whose name starts with `prefix`. Returns
+    /// whether the metric was rendered.
     pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition, prefix: &str) -> bool {
         match row.name.strip_prefix(prefix) {
             Some("partitions") => self.partitions.render(out, row.name, row.label.unwrap_or_default()),

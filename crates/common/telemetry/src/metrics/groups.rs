@@ -19,9 +19,10 @@ pub struct GroupMetrics {
     pub streams_groups: LabeledGauge,
     /// Share groups by state.
     pub share_groups: LabeledGauge,
-    /// Committed offsets.
+    /// Number of committed offsets currently stored for the groups that this node coordinates.
     pub offsets: Gauge,
-    /// Completed classic group rebalances (generations that the leader has assigned).
+    /// Number of completed classic group rebalances. A rebalance is complete when the group leader has sent the
+    /// assignment for the new generation.
     pub classic_rebalances: Counter,
     /// Consumer group epoch bumps.
     pub consumer_rebalances: Counter,
@@ -29,7 +30,7 @@ pub struct GroupMetrics {
     pub streams_rebalances: Counter,
     /// Share group epoch bumps.
     pub share_rebalances: Counter,
-    /// Offsets that groups have committed.
+    /// Total number of offsets that groups have committed.
     pub offset_commits: Counter,
     /// Offsets removed because their retention period expired.
     pub offset_expirations: Counter,
@@ -38,7 +39,8 @@ pub struct GroupMetrics {
 }
 
 impl GroupMetrics {
-    /// Renders `row` if it is one of these metrics. Returns whether it was.
+    /// Renders the metric that `row` defines if it is a group coordinator metric. Returns whether the metric was
+    /// rendered.
     pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {

@@ -28,7 +28,7 @@ pub struct ReplicaMetrics {
 }
 
 impl ReplicaMetrics {
-    /// Returns the value of the metric `name`, if it is one of these.
+    /// Returns the value of the metric `name`, or `None` if it is not one of the metrics in this struct.
     pub(super) fn value(&self, name: &str) -> Option<i64> {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         Some(match name {

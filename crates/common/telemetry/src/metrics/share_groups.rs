@@ -1,4 +1,4 @@
-//! Share group metrics: deliveries from this node, and the share coordinator.
+//! Share group metrics: the records that this node delivers to share consumers, and the state of the share coordinator.
 
 use super::coordinator::CoordinatorMetrics;
 use super::{Counter, Gauge, write_sample};
@@ -24,7 +24,7 @@ pub struct ShareMetrics {
 }
 
 impl ShareMetrics {
-    /// Renders `row` if it is one of these metrics. Returns whether it was.
+    /// Renders the metric that `row` defines if it is a share group metric. Returns whether the metric was rendered.
     pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {

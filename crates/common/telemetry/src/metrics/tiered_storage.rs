@@ -24,7 +24,7 @@ pub struct TieredStorageMetrics {
 }
 
 impl TieredStorageMetrics {
-    /// Returns the value of the metric `name`, if it is one of these.
+    /// Returns the value of the metric `name`, or `None` if it is not a tiered storage metric.
     pub(crate) fn value(&self, name: &str) -> Option<i64> {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         Some(match name {

@@ -20,7 +20,8 @@ pub struct TransactionMetrics {
 }
 
 impl TransactionMetrics {
-    /// Renders `row` if it is one of these metrics. Returns whether it was.
+    /// Renders the metric that `row` defines if it is a transaction coordinator metric. Returns whether the metric was
+    /// rendered.
     pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {

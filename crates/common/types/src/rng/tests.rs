@@ -9,7 +9,7 @@ fn same_seed_gives_same_sequence() {
 }
 
 #[test]
-fn below_stays_in_range_and_covers_it() {
+fn below_returns_every_value_under_the_bound_and_no_other() {
     let mut rng = SeededRng::new(3);
     let mut seen = [false; 7];
     for _ in 0..1_000 {

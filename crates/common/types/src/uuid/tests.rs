@@ -2,7 +2,7 @@ use super::Uuid;
 use crate::SeededRng;
 
 #[test]
-fn text_form_matches_kafka() {
+fn uuid_string_format_matches_kafka() {
     assert_eq!(Uuid::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
     assert_eq!(Uuid::METADATA_TOPIC.to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
     // The example cluster ID from Kafka's documentation.

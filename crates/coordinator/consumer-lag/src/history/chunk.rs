@@ -1,7 +1,8 @@
 //! A few minutes or hours of a group's lag history, stored as one record.
 //!
-//! The key is `KIND/SLOT/GROUP`. The value holds a version, the first minute or hour, and for each topic its name and
-//! the quantized levels of its rows, record lag first. Runs of equal levels, as for fully consumed partitions, take
+//! The key is `KIND/SLOT/GROUP`. The value holds a format version and the chunk's first minute or hour, followed by
+//! each topic's name and quantized samples. The samples are arranged in rows, one for the topic total or for each
+//! partition, and record lag precedes time lag. Runs of equal samples, such as those of fully consumed partitions, take
 //! almost no space.
 
 use super::{MINUTE_MS, Record};
@@ -13,7 +14,8 @@ use types::Timestamp;
 
 /// Format version, the first byte of a value. Chunks with another version are skipped.
 const VERSION: u8 = 0;
-/// Maximum number of samples that a chunk may declare, because its bytes are untrusted.
+/// Maximum number of samples that an encoded chunk may declare. The limit exists because chunks read from the log are
+/// untrusted input.
 const MAX_SAMPLES: usize = 1 << 20;
 /// Resolution of time lag in ms, coarse enough for a sample to fit in two bytes.
 const TIME_LAG_UNIT_MS: u64 = 100;
@@ -61,7 +63,8 @@ impl ChunkKind {
         }
     }
 
-    /// Returns the number of chunks that the log retains: enough for an hour, a day or 31 days, plus the open chunk.
+    /// Returns the number of chunks of this kind that the log retains: enough to cover an hour, a day or 31 days,
+    /// depending on the kind, plus the chunk that is being filled.
     pub(super) fn retained_chunks(self) -> i64 {
         match self {
             ChunkKind::PartitionMinutes => 7,
@@ -75,7 +78,8 @@ impl ChunkKind {
     }
 }
 
-/// The quantized samples of one topic, row by row. Each row spans the chunk's period.
+/// The quantized lag samples of one topic, stored row by row. A row holds the samples of one partition, or of the topic
+/// total, for the chunk's whole period.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct TopicSamples {
     records: Vec<u16>,
@@ -104,7 +108,8 @@ impl Chunk {
         self.kind
     }
 
-    /// Returns the time of the first sample, in steps since the Unix epoch.
+    /// Returns the time of the chunk's first sample, as the number of sampling intervals (minutes or hours) since the
+    /// Unix epoch.
     pub(super) fn first_step(&self) -> i64 {
         self.sequence * self.kind.samples_per_row() as i64
     }
@@ -113,7 +118,8 @@ impl Chunk {
         Chunk::for_minute(self.kind, minute).sequence == self.sequence
     }
 
-    /// Returns whether this is the current or previous chunk of its kind. A new coordinator resumes from these.
+    /// Returns whether this chunk covers the current period or the one just before it. A new coordinator restores its
+    /// in-memory history from such chunks.
     #[must_use]
     pub fn is_recent(&self, now: Timestamp) -> bool {
         self.sequence >= Chunk::for_minute(self.kind, now.0.div_euclid(MINUTE_MS)).sequence - 1
@@ -123,7 +129,8 @@ impl Chunk {
         (self.kind, self.sequence) == (other.kind, other.sequence)
     }
 
-    /// Returns the row that holds the topic total, if this kind has one.
+    /// Returns the index of the row that holds the topic's total lag, or `None` if this kind of chunk stores no topic
+    /// totals.
     fn topic_row(&self) -> Option<usize> {
         (self.kind != ChunkKind::PartitionMinutes).then_some(0)
     }
@@ -144,7 +151,8 @@ impl Chunk {
         self.put(minute, topic, self.partition_row(partition), measure);
     }
 
-    /// Stores a sample. If a step is sampled several times, the maximum is kept.
+    /// Stores a lag sample. If several samples fall into the same sampling interval (a minute or an hour), the maximum
+    /// is kept.
     fn put(&mut self, minute: i64, topic: &Arc<str>, row: Option<usize>, measure: LagMeasurement) {
         let Some(row) = row else { return };
         let length = self.kind.samples_per_row();
@@ -190,7 +198,8 @@ impl Chunk {
         })
     }
 
-    /// Returns each row: its topic, its partition (`None` for the topic total) and its samples with their step numbers.
+    /// Returns each row of the chunk as a tuple of its topic, its partition (`None` for the topic total) and its
+    /// samples. Each sample is paired with its time, in sampling intervals since the Unix epoch.
     pub(super) fn rows(
         &self,
     ) -> impl Iterator<Item = (&Arc<str>, Option<usize>, impl Iterator<Item = (i64, LagMeasurement)>)> {

@@ -88,7 +88,7 @@ fn history_has_minute_and_hour_resolution() {
     assert!(all[0].samples.iter().all(|measure| measure.time_lag_ms == Some(5_000)), "{all:?}");
 }
 
-/// Slots are reused, so the log size is bounded even if two coordinators write to it.
+/// The log size is bounded because record keys are reused. This holds even if two coordinators write to the log.
 #[test]
 fn log_retains_at_most_one_month() {
     let (mut history, mut log, mut sizes) = (GroupHistory::default(), Topic::default(), BTreeSet::new());
@@ -106,7 +106,7 @@ fn log_retains_at_most_one_month() {
 }
 
 #[test]
-fn new_coordinator_resumes_history() {
+fn new_coordinator_continues_lag_history_of_previous_coordinator() {
     let (mut first, mut log) = (GroupHistory::default(), Topic::default());
     let at = |minute: i64| DAY_START_MS + minute * MINUTE_MS;
     let sample = |minute: i64| topics(&[("rides", vec![lag(100 + minute, 1_000, at(minute))])]);
@@ -127,7 +127,8 @@ fn new_coordinator_resumes_history() {
     assert_eq!((found.len(), found[0].samples.len()), (1, 72));
     let missing: Vec<usize> = (0..72).filter(|at| found[0].samples[*at] == LagMeasurement::default()).collect();
     assert_eq!(missing, [34, 35], "only the minutes without a coordinator should be missing");
-    // Without resuming, the second coordinator's chunks would have overwritten the first one's.
+    // If the second coordinator had not resumed from the log, its chunks would have overwritten those of the first
+    // coordinator.
     let retained = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == ChunkKind::TopicMinutes);
     assert_eq!(retained.map(|chunk| chunk.topic_samples().count()).sum::<usize>(), 58 + 10);
 }
@@ -149,15 +150,15 @@ fn invalid_chunk_records_are_skipped() {
         let found = Chunk::read(&key, Some(&value[..end]));
         assert!(found.is_none() || end < 6, "{end}");
     }
-    // Declares a hundred million rows.
+    // This malformed value declares a hundred million rows.
     let huge = [&[0, 1, 1, b't'][..], &[0x80, 0xc2, 0xd7, 0x2f], &[0, 0xff, 0xff, 0x7f]].concat();
     assert_eq!(Chunk::read(&key, Some(&huge)), None);
 }
 
-/// 100 partitions in 10 topics for a month. Half are fully consumed; the lag of the others changes by up to 20% per
-/// minute.
+/// Simulates a month of lag history for 100 partitions in 10 topics. Half of the partitions are fully consumed, and the
+/// lag of the other half changes by up to 20% per minute.
 #[test]
-fn sample_takes_at_most_two_bytes() {
+fn encoded_lag_history_takes_at_most_two_bytes_per_sample() {
     let (mut history, mut log, mut rng) = (GroupHistory::default(), Topic::default(), types::SeededRng::new(7));
     let names: Vec<Arc<str>> = (0..10).map(|at| format!("topic-number-{at}").into()).collect();
     let mut lags = [1_000_i64; 100];
@@ -179,6 +180,6 @@ fn sample_takes_at_most_two_bytes() {
     let samples = 100 * 60 + 10 * 1_440 + 110 * 31 * 24;
     let bytes = log.bytes();
     assert!(bytes <= 2 * samples, "{bytes} bytes for {samples} samples");
-    // A thousand such groups.
+    // The history of 1,000 groups of this size must fit in 200 MB.
     assert!(1_000 * bytes <= 200_000_000, "{bytes} bytes per group");
 }

@@ -28,8 +28,9 @@ pub struct LagSeries {
 /// A topic, or one of its partitions.
 type Row<'a> = (&'a Arc<str>, Option<usize>);
 
-/// Returns the last `since_ms` of history for each topic and for each partition of `topic`. Uses minute resolution if
-/// it reaches back far enough, and hour resolution otherwise.
+/// Returns one lag series for each topic, and one for each partition of `topic`, covering the past `since_ms`
+/// milliseconds. Uses minute resolution if per-minute samples are retained for that long, and hour resolution
+/// otherwise.
 #[must_use]
 pub fn build_series(chunks: &[Chunk], now_ms: i64, since_ms: i64, topic: Option<&str>) -> Vec<LagSeries> {
     let since_ms = since_ms.clamp(0, MONTH_MS);

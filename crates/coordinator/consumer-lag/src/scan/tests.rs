@@ -52,7 +52,7 @@ fn markers_and_aborted_records_are_not_counted() {
 }
 
 #[test]
-fn unscanned_range_is_counted_by_offsets() {
+fn each_unscanned_offset_is_counted_as_one_record() {
     let log = [batch(0, -1, 4), batch(4, -1, 4)].concat();
     let expected = ReadableRecords { records: 8, is_upper_bound: false, oldest_timestamp: Some(Timestamp(0)) };
     assert_eq!(count_readable(&log, &[], 0, 8), expected);
@@ -70,7 +70,7 @@ fn unscanned_range_is_counted_by_offsets() {
 }
 
 #[test]
-fn position_inside_batch_uses_next_record_timestamp() {
+fn scan_starting_inside_batch_reports_timestamp_of_first_unread_record() {
     let log = batch(100, -1, 5);
     let expected = ReadableRecords { records: 2, is_upper_bound: false, oldest_timestamp: Some(Timestamp(130)) };
     assert_eq!(count_readable(&log, &[], 103, 105), expected);
@@ -81,11 +81,12 @@ fn position_inside_batch_uses_next_record_timestamp() {
     );
 }
 
-/// Compaction left two of 1,002 records with the same key, as the batch header shows.
+/// The log spans 1,002 offsets, but compaction has left only two records. The record counts in the batch headers reveal
+/// this.
 #[test]
 fn compacted_records_are_not_counted() {
     let mut left = batch(0, -1, 1);
-    // `last_offset_delta`: the batch had a thousand records.
+    // Overwrite `last_offset_delta`, so that the batch looks as if it had 1,000 records before compaction.
     left[23..27].copy_from_slice(&999_i32.to_be_bytes());
     let log = [left, batch(1_001, -1, 1)].concat();
     assert_eq!(count_readable(&log, &[], 0, 1_002).records, 2);
@@ -94,7 +95,7 @@ fn compacted_records_are_not_counted() {
 }
 
 #[test]
-fn truncated_batch_is_counted_and_skipped_in_full() {
+fn batch_truncated_after_its_header_is_counted_as_a_whole_batch() {
     let (first, second) = (batch(0, -1, 50), batch(50, -1, 5));
     let mut walk = BatchScan::new(0, 55);
     assert_eq!(walk.scan_batches(&first[..100]), first.len());

@@ -7,11 +7,11 @@ use crate::{
 };
 use types::{ApiError, ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
-/// Sums its records. A timer adds one.
+/// A test state machine whose state is the sum of its records. Each time its timer fires, it adds 1 to the sum.
 #[derive(Default)]
 struct Counter {
     sum: u64,
-    /// Deliberate bug for the negative control: changes the sum without writing a record.
+    /// Enables a deliberate bug that the test harness must detect: the sum changes without a record being written.
     skips_record: bool,
 }
 
@@ -109,7 +109,7 @@ fn requests_during_in_flight_batch_share_the_next_batch() {
 }
 
 #[test]
-fn full_batch_does_not_wait_and_large_record_gets_own_batch() {
+fn full_batch_is_returned_without_waiting_for_previous_batch_to_commit() {
     let mut shard = open();
     add(&mut shard, 1, 1);
     assert!(shard.take_batch().is_some());
@@ -128,8 +128,8 @@ fn full_batch_does_not_wait_and_large_record_gets_own_batch() {
     assert_eq!(shard.take_batch().expect("an oversized record should get its own batch").records, [10_000_000]);
 }
 
-/// Regression test: a crash between two batches split a decision. A member was removed, but the epoch bump that
-/// reassigns its partitions was not in the log.
+/// Regression test: the records of one operation were split across two batches, and a crash lost the second batch. The
+/// log then held a member's removal but not the epoch bump that reassigns the member's partitions.
 #[test]
 fn operation_is_written_in_one_batch() {
     let mut shard = open();
@@ -159,9 +159,10 @@ fn operation_with_atomic_parts_can_span_batches() {
     assert_eq!(shard.take_batch().expect("the remaining records should form a batch").records, [200_002]);
 }
 
-/// The partition is queried for whether a transaction has ended, so transactional batches are appended immediately.
+/// Transactional batches are appended immediately, because the partition's log is queried to find out whether a
+/// transaction has ended.
 #[test]
-fn transactional_batches_are_separate_and_do_not_wait() {
+fn transactional_records_get_their_own_batch_without_waiting_for_commit() {
     let mut shard = open();
     let transaction = (ProducerId(7), ProducerEpoch(0));
     let end = TransactionEnd { transaction, outcome: TransactionOutcome::Commit, coordinator_epoch: 3 };
@@ -273,7 +274,7 @@ impl TestDriver for CounterDriver {
 }
 
 #[test]
-fn correct_machine_passes_the_harness() {
+fn correct_state_machine_passes_the_randomized_test_harness() {
     for seed in 0..50 {
         run_random_steps(&mut CounterDriver { skips_record: false }, seed, 500);
     }

@@ -1,8 +1,9 @@
 //! Selects which of a topic's subscribers should next receive a partition, and which should next give one up.
 //!
-//! Subscribers are sorted by load once. A range at the low end is filled round by round, one level at a time, and grows
-//! to include members at the level it has reached. A range at the high end is drained in the same way. Each step
-//! therefore needs no search, and members are chosen in the same order as in Kafka.
+//! Subscribers are sorted once by load, which is their number of partitions. The least loaded members form the low
+//! range. In each round, every member of the low range receives one partition, and the range then grows to include the
+//! members whose load it has reached. The most loaded members form the high range, which gives up partitions in the
+//! same way. No step needs a search, and members are chosen in the same order as in Kafka.
 
 /// The number of partitions of each member, by its index.
 pub(super) type Loads = [usize];
@@ -10,18 +11,18 @@ pub(super) type Loads = [usize];
 pub(super) struct MemberLoadBalancer {
     /// Members sorted by load, then by index. Members within the high range may be swapped.
     sorted_members: Vec<usize>,
-    /// Number of members in the low range.
+    /// Number of members in the low range: the least loaded members, which receive partitions.
     low_end: usize,
-    /// The next member of the low range.
+    /// Index in `sorted_members` of the next member to receive a partition.
     low_next: usize,
-    /// The load of the low range's members before the current round.
+    /// The number of partitions that each of the least loaded members (the low range) had before the current round.
     low_level: i64,
     high_start: usize,
     /// Members from this index on have no partition to give up.
     high_end: usize,
-    /// One past the next member of the high range. Decreases to `high_start`.
+    /// One past the index in `sorted_members` of the next member to give up a partition. Counts down to `high_start`.
     high_next: usize,
-    /// The load of the high range's members before the current round.
+    /// The number of partitions that each of the most loaded members (the high range) had before the current round.
     high_level: i64,
 }
 
@@ -43,7 +44,8 @@ impl MemberLoadBalancer {
         })
     }
 
-    /// Returns whether moving a partition from the high range to the low range would not improve the balance.
+    /// Returns whether the members are balanced: moving a partition from a most loaded to a least loaded member would
+    /// not improve the balance.
     pub(super) fn is_balanced(&self) -> bool {
         self.high_level - self.low_level <= 1
     }
@@ -67,7 +69,8 @@ impl MemberLoadBalancer {
         if self.high_next <= self.high_start {
             let is_empty = self.high_end <= self.high_start;
             match self.high_start.checked_sub(1) {
-                // The entire range was excluded: continue at the next member's level, however much lower it is.
+                // All of the most loaded members were excluded because they have no partition to give up. Continue with
+                // the next most loaded member, however much lower its load is.
                 Some(below) if is_empty => self.high_level = level(loads[self.sorted_members[below]]),
                 _ => self.high_level -= 1,
             }

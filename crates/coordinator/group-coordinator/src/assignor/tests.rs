@@ -137,7 +137,7 @@ fn change(rng: &mut SeededRng, world: &mut TestGroup, is_mixed: bool) {
 }
 
 #[test]
-fn uniform_is_balanced_complete_and_sticky() {
+fn uniform_assignor_is_balanced_complete_and_sticky() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
         let mut world = random_group(&mut rng, false);
@@ -193,7 +193,7 @@ fn heterogeneous_uniform_is_complete_and_locally_balanced() {
 }
 
 #[test]
-fn range_is_complete_and_copartitions_equal_topics() {
+fn range_assignor_copartitions_topics_with_equal_partition_counts() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
         let is_mixed = seed % 2 == 1;
@@ -240,7 +240,7 @@ fn range_orders_static_members_first_by_instance_id() {
 }
 
 #[test]
-fn unknown_topic_is_an_error() {
+fn assignors_fail_if_subscribed_topic_is_unknown() {
     let topics = BTreeSet::from([Uuid(1)]);
     let member = MemberSpec { instance_id: None, topics: &topics, assigned: &BTreeMap::new() };
     let spec =
@@ -272,7 +272,8 @@ fn five_hundred_members_share_many_partitions_evenly() {
     assert_eq!(moved, 2, "only the departed member's partitions should move");
 }
 
-/// An upgraded classic group can have such assignments, because its leader could assign anything.
+/// A consumer group that was upgraded from a classic group can have duplicate or nonexistent partitions in its
+/// assignment, because a classic group's leader is free to assign anything.
 #[test]
 fn duplicate_and_nonexistent_partitions_are_repaired() {
     for seed in 0..200 {

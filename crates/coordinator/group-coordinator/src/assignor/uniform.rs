@@ -1,5 +1,5 @@
-//! Uniform assignor for homogeneous subscriptions. Members' partition counts differ by at most one, and each member
-//! keeps as many of its partitions as that allows.
+//! Uniform assignor for groups whose members all have the same subscription. Members' partition counts differ by at
+//! most one. Within that constraint, each member keeps as many of its current partitions as possible.
 
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         let quota = least + usize::from(may_have_extra);
         let (retained, left) = retain_partitions(index, member.assigned, quota, &holders, &mut free);
         members.push(retained);
-        // Leave the extra partition to a later member as long as enough members remain.
+        // If partitions do not divide evenly, some members get one extra. A member that is below its quota leaves its
+        // extra partition to a later member, as long as enough members remain to take all extras.
         let skips_extra = left > 0 && may_have_extra && count - index > extra;
         let left = left - usize::from(skips_extra);
         extra -= usize::from(may_have_extra && !skips_extra);
@@ -45,8 +46,9 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     group.members.keys().map(|id| (*id).to_owned()).zip(members).collect()
 }
 
-/// Returns the index of each partition's current owner, by topic. If two members hold a partition, the first wins: a
-/// classic group's leader may have assigned it twice before an upgrade.
+/// Returns, for each topic, the member index of each partition's current owner. If two members hold the same partition,
+/// the first is the owner. This can happen after an upgrade from a classic group, whose leader may have assigned the
+/// partition twice.
 fn current_owners(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
     let topics = group.members.values().next().into_iter().flat_map(|member| member.topics);
     let mut holders: BTreeMap<Uuid, Vec<Option<usize>>> =
@@ -65,8 +67,8 @@ fn current_owners(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
     holders
 }
 
-/// Returns the partitions that a member keeps (at most `quota`) and its remaining quota. Its other partitions are added
-/// to `free`.
+/// Returns the partitions that a member keeps (at most `quota`) and the unused part of the quota. Partitions that the
+/// member owns beyond the quota are added to `free`.
 fn retain_partitions(
     index: usize,
     assigned: &TopicPartitions,

@@ -16,7 +16,7 @@ const MAX_BALANCE_PASSES: usize = 16;
 
 struct Topic {
     id: Uuid,
-    /// Members by index, ascending.
+    /// The indexes of the members that subscribe to the topic, in ascending order.
     subscribers: Vec<usize>,
     /// The owner of each partition.
     owners: Vec<Option<usize>>,
@@ -60,8 +60,9 @@ impl<'a> AssignmentBuilder<'a> {
         }
     }
 
-    /// Lets each member keep its partitions of topics that it still subscribes to. If two members hold a partition, the
-    /// first keeps it: a classic group's leader may have assigned it twice before an upgrade.
+    /// Lets each member keep its current partitions of the topics that it still subscribes to. If two members hold the
+    /// same partition, the first keeps it. This can happen after an upgrade from a classic group, whose leader may have
+    /// assigned the partition twice.
     fn retain_current(&mut self, group: &GroupSpec<'_>) {
         for (index, member) in group.members.values().enumerate() {
             for (topic, partitions) in member.assigned.iter().filter(|(topic, _)| member.topics.contains(*topic)) {
@@ -153,8 +154,9 @@ fn balance_topic(topic: &mut Topic, loads: &mut [usize]) -> usize {
     moved
 }
 
-/// Returns the most loaded subscriber that still has one of its original partitions, and the last such partition.
-/// Partitions that were moved in this pass are not moved again.
+/// Picks the next partition to move, and returns its owner's index and the partition. The owner is the most loaded
+/// subscriber that still has a partition it held at the start of this balancing pass, and the last such partition is
+/// picked. A partition is therefore never moved twice in one pass.
 fn next_to_move(
     levels: &mut MemberLoadBalancer,
     owned: &mut BTreeMap<usize, Vec<usize>>,

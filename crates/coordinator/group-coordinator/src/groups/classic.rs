@@ -87,11 +87,11 @@ impl State {
     }
 }
 
-/// The kind of deadline that ends the join phase.
+/// The kind of deadline that ends the join phase of a rebalance (the `PreparingRebalance` state).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum JoinWait {
-    /// The initial rebalance delay of a previously empty group, which new members can extend (KIP-134). Holds the
-    /// length of the current delay and the remaining total, in ms.
+    /// The initial rebalance delay of a previously empty group, which is extended when new members join (KIP-134).
+    /// `delay_ms` is the length of the current delay, and `remaining_ms` is the total time left for extensions.
     Initial { delay_ms: i32, remaining_ms: i32 },
     /// The rebalance timeout of a group that already had members.
     Rebalance,
@@ -154,7 +154,8 @@ impl ClassicGroup {
         Self { state_timestamp: now.wall.0, ..Self::new_simple() }
     }
 
-    /// Creates a simple group, which only holds offsets. Its clients assign partitions by other means.
+    /// Creates a simple group: one that has no members and only stores committed offsets. Its clients assign partitions
+    /// without the coordinator.
     pub(crate) fn new_simple() -> Self {
         Self {
             state: State::Empty,
@@ -258,7 +259,8 @@ impl ClassicGroup {
         self.supported.supporter_count(protocol) == self.members.len()
     }
 
-    /// Selects the protocol that all members support and most prefer. Ties are broken by name.
+    /// Selects the group's protocol: among the protocols that all members support, the one that the most members
+    /// prefer. Ties are broken by protocol name.
     fn select_protocol(&self) -> Option<String> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -480,7 +482,7 @@ impl ClassicGroup {
         if self.is_empty() { Ok(()) } else { Err(error_from_code(ErrorCode::NonEmptyGroup)) }
     }
 
-    /// Checks that offsets of unsubscribed topics can be deleted.
+    /// Checks that the group allows OffsetDelete: it must be empty or have the protocol type `consumer`.
     pub(crate) fn check_delete_offsets(&self) -> Result<(), ApiError> {
         if self.is_empty() || self.uses_consumer_protocol() {
             Ok(())

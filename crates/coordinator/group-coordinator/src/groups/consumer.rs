@@ -70,10 +70,11 @@ pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroup {
     epoch: i32,
-    /// Hash of the subscribed topics' metadata at the start of `epoch` (KIP-1101).
+    /// Hash of the subscribed topics' metadata at the time when the current group epoch began (KIP-1101).
     metadata_hash: i64,
     target_epoch: i32,
-    /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
+    /// When the target assignment was computed, in ms since the Unix epoch. 0 means that the next assignment need not
+    /// wait for the assignment interval.
     target_timestamp: i64,
     members: BTreeMap<String, Member>,
     target_assignments: BTreeMap<String, TopicPartitions>,
@@ -82,7 +83,7 @@ pub struct ConsumerGroup {
     has_partition_metadata: bool,
     /// Member ids by instance id.
     static_members: BTreeMap<String, String>,
-    /// The owner's member epoch for each owned partition.
+    /// Maps each owned partition to the member epoch of the member that owns it.
     owners: BTreeMap<(Uuid, i32), i32>,
     /// The number of members subscribed to each regular expression.
     regex_subscribers: BTreeMap<String, usize>,
@@ -328,7 +329,8 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Releases a member's partitions. A partition that another member has since acquired keeps its new owner's epoch.
+    /// Releases a member's partitions by removing them from the map of owners. A partition that another member has
+    /// since acquired is left unchanged.
     fn release_partitions(&mut self, member: &Member) {
         for topic_partition in member.all_partitions() {
             if self.owners.get(&topic_partition) == Some(&member.epoch) {

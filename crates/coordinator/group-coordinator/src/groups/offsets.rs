@@ -1,7 +1,7 @@
 //! Committed offsets by group, topic and partition.
 //!
-//! Offsets in open transactions are kept separately until the transaction ends. Of two commits for a partition, the
-//! later one in the log wins.
+//! Offsets in open transactions are kept separately until the transaction ends. If a partition has two offset commits,
+//! the one that appears later in the log takes effect.
 
 mod commit;
 
@@ -29,7 +29,8 @@ pub struct Committed {
     pub expire_timestamp: i64,
     /// The topic ID, or zero if the commit did not include it.
     pub topic_id: Uuid,
-    /// Sequence number among this shard's commits.
+    /// The position of this commit in the order of all offset commits in the shard. Used to decide which of two commits
+    /// is later.
     sequence: u64,
 }
 
@@ -49,7 +50,7 @@ pub struct Offsets {
 }
 
 impl PartialEq for Offsets {
-    /// Ignores commit sequence numbers, which are not part of the state.
+    /// Compares all fields except the commit sequence numbers, which are not part of the persisted state.
     fn eq(&self, other: &Self) -> bool {
         let plain = |offsets: &Self| {
             let mut by_group = offsets.by_group.clone();
@@ -90,7 +91,8 @@ impl Offsets {
     }
 
     fn put(&mut self, group: &str, topic: &str, partition: i32, committed: Committed) {
-        // Allocate keys only once, because a group commits the same partitions repeatedly.
+        // Look up the existing entry first to avoid allocating new map keys, because a group commits the same
+        // partitions repeatedly.
         if let Some(known) = self.by_group.get_mut(group) {
             match known.get_mut(topic) {
                 Some(partitions) => drop(partitions.insert(partition, committed)),
@@ -177,8 +179,8 @@ impl Offsets {
         self.group_partitions(group).into_iter().map(|(topic, partition)| tombstone(group, topic, partition)).collect()
     }
 
-    /// Returns tombstones for all offsets of a deleted topic. Offsets with a different topic ID are kept, because they
-    /// belong to another topic with the same name.
+    /// Returns tombstones for all committed offsets of a deleted topic. Offsets committed with a different topic ID get
+    /// no tombstone, because they belong to another topic with the same name.
     pub(crate) fn topic_tombstones(&self, id: Uuid, topic: &str) -> impl Iterator<Item = Record> {
         let mut records = Vec::new();
         let is_its = |committed: &Committed| committed.topic_id == Uuid::ZERO || committed.topic_id == id;

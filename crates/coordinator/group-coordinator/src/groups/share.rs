@@ -51,14 +51,16 @@ const ASSIGNOR: &str = "simple";
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShareGroup {
     epoch: i32,
-    /// Hash of the subscribed topics' metadata at the start of `epoch`.
+    /// Hash of the subscribed topics' metadata at the time when the current group epoch began.
     metadata_hash: i64,
     target_epoch: i32,
-    /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
+    /// When the target assignment was computed, in ms since the Unix epoch. 0 means that the next assignment need not
+    /// wait for the assignment interval.
     target_timestamp: i64,
     members: BTreeMap<String, Member>,
     target_assignments: BTreeMap<String, TopicPartitions>,
-    /// The partitions that have state in the share coordinator, or `None` if no such record was written.
+    /// The partitions for which the share coordinator holds state, or `None` if the group has no state partition
+    /// metadata record yet.
     states: Option<StatePartitionMetadata>,
 }
 

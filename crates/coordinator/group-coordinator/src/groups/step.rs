@@ -48,8 +48,11 @@ impl<C> StepContext<'_, C> {
         self.rebalance_history.event(&self.id, self.now, event);
     }
 
-    /// Returns the age of `timestamp` in ms. A future timestamp (the clock was set back, or the previous coordinator's
-    /// was ahead) counts as infinitely old. Otherwise the group would stall until the clock caught up.
+    /// Returns the age of `timestamp` in ms.
+    ///
+    /// A timestamp in the future counts as infinitely old, because the group would otherwise stall until the clock
+    /// caught up. Such a timestamp occurs if this node's clock was set back or the previous coordinator's clock was
+    /// ahead.
     pub(crate) fn age_ms(&self, timestamp: i64) -> i64 {
         Some(self.now.wall.0.saturating_sub(timestamp)).filter(|age| *age >= 0).unwrap_or(i64::MAX)
     }

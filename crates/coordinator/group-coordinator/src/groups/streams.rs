@@ -64,10 +64,12 @@ pub(crate) const TYPE: &str = "streams";
 /// A group of the streams protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroup {
-    /// The group metadata record: the group epoch, and the metadata hash and configs at its start.
+    /// The group metadata record. It holds the group epoch, and the topic metadata hash and configs from the time when
+    /// that epoch began.
     metadata: StreamsGroupMetadataValue<'static>,
     target_epoch: i32,
-    /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
+    /// When the target assignment was computed, in ms since the Unix epoch. 0 means that the next assignment need not
+    /// wait for the assignment interval.
     target_timestamp: i64,
     topology: Option<StreamsGroupTopologyValue<'static>>,
     members: BTreeMap<String, Member>,

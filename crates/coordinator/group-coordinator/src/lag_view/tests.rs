@@ -18,7 +18,8 @@ fn owners(world: &Harness) -> Vec<(String, i32)> {
     world.shard.machine().owners("g").into_keys().map(|(topic, partition)| (topic.to_string(), partition)).collect()
 }
 
-/// Kafka's tool omits partitions without a commit, so a group that has consumed none of them appears to have no lag.
+/// Kafka's `kafka-consumer-groups.sh` reports no lag for partitions without a committed offset, so a group that has
+/// committed nothing appears to have no lag. Thalweg includes those partitions.
 #[test]
 fn lag_covers_partitions_without_committed_offsets() {
     let mut world = Harness::with_image(Settings::default(), image(&[("t", 3), ("u", 1)]));

@@ -3,8 +3,8 @@
 use crate::testing::{Harness, join_heartbeat, join_request};
 use crate::{Reply, Settings};
 
-/// A request of a few megabytes can list a group a million times, and each description includes all members and the
-/// rebalance history.
+/// Duplicates must be skipped to bound the response size. A request of a few megabytes can list the same group a
+/// million times, and each description includes all members and the rebalance history.
 #[test]
 fn repeated_group_is_described_only_once() {
     let mut world = Harness::new(Settings::default());

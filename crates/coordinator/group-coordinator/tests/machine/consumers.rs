@@ -1,6 +1,6 @@
-//! Runs the randomized machine harness with consumer-protocol members. One variant mixes both protocols in one group,
-//! which is upgraded and downgraded while in use. Runs include a static member, a regex subscriber, offset commits,
-//! growing topics and coordinator moves.
+//! Runs the randomized state machine test harness with consumer-protocol members. One variant mixes classic and
+//! consumer-protocol members in one group, which is upgraded and downgraded while in use. Runs include a static member,
+//! a regex subscriber, offset commits, topics that gain partitions, and coordinator moves.
 //!
 //! Checks that no two members consume the same partition and that the log holds the group's full state.
 
@@ -23,7 +23,7 @@ type Partitions = BTreeSet<(Uuid, i32)>;
 struct Client {
     id: String,
     epoch: i32,
-    /// The partitions that the client is consuming, and those that it was assigned.
+    /// The partitions that the client is consuming. They can lag behind the assignment that the client last received.
     has: Partitions,
     received_assignment: Partitions,
     /// The client's in-flight request. A client has one at a time.
@@ -55,7 +55,8 @@ struct ConsumerDriver {
     machines_created: u64,
     /// Whether classic-protocol members take part.
     is_mixed: bool,
-    /// Whether the group was classic when it last had members, and how often its type changed.
+    /// Whether the group was a classic group when it last had members. Used to count how often the group's type
+    /// changes.
     was_classic: Option<bool>,
     migrations: u32,
 }
@@ -110,8 +111,9 @@ impl ConsumerDriver {
         let client = &mut self.clients[at];
         let is_full = client.epoch == 0 || rng.below(3) == 0;
         if is_full {
-            // Once a client has reported a partition as not owned, it does not take it unless it is assigned again: the
-            // coordinator may give it to another member.
+            // Once a client has reported that it does not own a partition, it must not start consuming that partition
+            // until the partition is assigned to it again. The coordinator may give the partition to another member in
+            // the meantime.
             client.received_assignment.retain(|tp| client.has.contains(tp));
         }
         let partitions: Vec<i32> = client.has.iter().map(|(_, partition)| *partition).collect();
@@ -289,7 +291,8 @@ impl ConsumerDriver {
     }
 
     fn check_owners(&self, groups: &Groups) {
-        // A removed client does not learn of its removal until its next request.
+        // Check only clients that are still members. A removed client keeps consuming, because it does not learn of its
+        // removal until its next request.
         let is_member = |id: &String| match groups.group("g") {
             Some(Group::Consumer(group, _)) => group.members().contains_key(id),
             Some(Group::Classic(group)) => group.members().contains_key(id),
@@ -338,7 +341,7 @@ impl TestDriver for ConsumerDriver {
         let at = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
         let cx = RequestContext { now, request_id, version: 9, client_id: "c", client_host: "/::1" };
         if self.clients[at].in_flight.is_some() || rng.below(40) == 0 {
-            // An admin request or metadata change.
+            // Instead of a request from this client, send a random admin request or add a partition to the topic.
             match rng.below(4) {
                 0 => groups.delete(cx, &["g"], effects),
                 1 => groups.describe_consumer_groups(cx, &["g"], true, effects),
@@ -414,8 +417,9 @@ impl TestDriver for ConsumerDriver {
                 }
             }
             Ok(_) => {}
-            // If the member is fenced or unknown, or the group is gone, the client revokes everything and starts over.
-            // A rejected commit changes nothing.
+            // STALE_MEMBER_EPOCH only rejects an offset commit, so the client carries on. Any other error means that
+            // the member is fenced or unknown, or that the group is gone. The client then revokes all partitions and
+            // starts over.
             Err(error) if error.code == types::ErrorCode::StaleMemberEpoch => {}
             Err(_) => *client = Client::default(),
         }
@@ -450,7 +454,8 @@ impl TestDriver for ConsumerDriver {
                     let members: Vec<_> = members.map(|(id, member)| (id.clone(), member.assignment.clone())).collect();
                     (group.state().name(), group.generation(), members)
                 };
-                // During a rebalance, the log still holds the previous generation.
+                // Compare the running group with the replayed one only when no rebalance is in progress. During a
+                // rebalance, the log still holds the previous generation.
                 let is_settled = matches!(live.state(), classic::State::Stable | classic::State::Empty);
                 let is_same = !is_settled || summarize(live) == summarize(folded);
                 is_same.then_some(()).ok_or_else(|| {
@@ -463,14 +468,14 @@ impl TestDriver for ConsumerDriver {
 }
 
 #[test]
-fn consumer_groups_satisfy_machine_invariants() {
+fn consumer_groups_keep_invariants_under_random_operations() {
     for seed in 0..150 {
         run_random_steps(&mut ConsumerDriver::default(), seed, 600);
     }
 }
 
 #[test]
-fn mixed_protocol_groups_satisfy_machine_invariants() {
+fn mixed_protocol_groups_keep_invariants_under_random_operations() {
     let mut migrations = 0;
     for seed in 0..150 {
         let mut consumers = ConsumerDriver { is_mixed: true, ..ConsumerDriver::default() };

@@ -1,4 +1,5 @@
-//! Runs the randomized machine harness with classic members that join, sync, heartbeat, commit, leave and time out.
+//! Runs the randomized state machine test harness with classic members that join, sync, heartbeat, commit, leave and
+//! time out.
 
 mod consumers;
 mod streams;
@@ -168,7 +169,8 @@ impl TestDriver for Clients {
             },
             Ok(Reply::Sync(synced)) => {
                 one.must_sync = false;
-                // A static member that rejoined with a new ID has the assignment of its old ID.
+                // In this test, each member's assignment is its own member ID. The static member is exempt from the
+                // check, because it keeps the assignment of its old ID when it rejoins with a new one.
                 let is_its =
                     synced.assignment.is_empty() || &*synced.assignment == id.as_bytes() || client == STATIC_CLIENT;
                 assert!(is_its, "a member got another member's assignment");
@@ -193,7 +195,7 @@ impl TestDriver for Clients {
             let (Some(Group::Classic(live)), Some(Group::Classic(folded))) = (live.group(id), folded.group(id)) else {
                 return Err(format!("{id} is not in the log"));
             };
-            // During a rebalance, the log still holds the previous generation.
+            // Skip the comparison during a rebalance, because the log still holds the previous generation.
             if !matches!(live.state(), State::Stable | State::Empty) {
                 continue;
             }
@@ -219,7 +221,7 @@ impl TestDriver for Clients {
 }
 
 #[test]
-fn classic_groups_satisfy_machine_invariants() {
+fn classic_groups_keep_invariants_under_random_operations() {
     for seed in 0..200 {
         run_random_steps(&mut Clients::default(), seed, 600);
     }

@@ -24,7 +24,8 @@ type Tasks = BTreeSet<(String, i32)>;
 struct Client {
     id: String,
     epoch: i32,
-    /// The active and standby tasks that the client holds, and those that it was assigned.
+    /// The active tasks and the standby tasks that the client is running. They can lag behind the assignment that the
+    /// client last received.
     has: [Tasks; 2],
     received_tasks: [Tasks; 2],
     /// The client's in-flight request. A client has one at a time.
@@ -108,8 +109,8 @@ impl Threads {
         let client = &mut self.clients[at];
         let (is_joining, is_full) = (client.epoch == 0, client.epoch == 0 || rng.below(3) == 0);
         if is_full {
-            // Once a client has reported a task as not owned, it does not take it unless it is assigned again: the
-            // coordinator may give it to another member.
+            // Once a client has reported that it does not own a task, it must not start running that task until the
+            // task is assigned to it again. The coordinator may give the task to another member in the meantime.
             for role in 0..2 {
                 let has = client.has[role].clone();
                 client.received_tasks[role].retain(|task| has.contains(task));
@@ -130,8 +131,9 @@ impl Threads {
         }
     }
 
-    /// Applies the client's last assignment: it revokes tasks first and only then takes new ones. A switch between
-    /// standby and active is one change.
+    /// Applies one step of the client's last assignment. If the client holds tasks that are no longer assigned in that
+    /// role, it only revokes them. Otherwise, it takes the new tasks. Standby and active tasks are updated in the same
+    /// step.
     fn apply_assignment(&mut self, at: usize, groups: &Groups) {
         let client = &mut self.clients[at];
         let revokes = |role: usize| !client.has[role].is_subset(&client.received_tasks[role]);
@@ -147,7 +149,8 @@ impl Threads {
     }
 
     fn check_owners(&self, groups: &Groups) {
-        // A removed client does not learn of its removal until its next request.
+        // Check only clients that are still members. A removed client keeps running its tasks, because it does not
+        // learn of its removal until its next request.
         let Some(Group::Streams(group, _)) = groups.group("g") else { return };
         let (mut active, mut of_process) = (BTreeMap::new(), BTreeMap::new());
         let members = self.clients.iter().enumerate().filter(|(_, client)| group.members().contains_key(&client.id));
@@ -268,7 +271,7 @@ impl TestDriver for Threads {
 }
 
 #[test]
-fn streams_groups_satisfy_machine_invariants() {
+fn streams_groups_keep_invariants_under_random_operations() {
     let mut settled = 0;
     for seed in 0..60 {
         let mut threads = Threads::default();

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 /// Precedence of a record's state: the highest delivery count wins, then the most advanced state.
 type StatePrecedence = (i16, i8);
 
-/// Returns the state of each record from `start` on, sorted and without overlaps. Writes can arrive out of order, so
-/// the result does not depend on the order of `known` and `changed`.
+/// Merges `known` and `changed` into sorted, non-overlapping batches that give the state of each record from offset
+/// `start` on. The result does not depend on the order of the inputs, because writes can arrive out of order.
 pub(super) fn merge_batches(known: &[StateBatch], changed: &[StateBatch], start: i64) -> Vec<StateBatch> {
     let mut edges: Vec<(i64, bool, StatePrecedence)> = Vec::with_capacity(2 * (known.len() + changed.len()));
     for batch in known
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn highest_delivery_count_wins() {
+    fn merge_keeps_the_state_with_the_highest_delivery_count() {
         let known = [batch(0, 9, 0, 1), batch(20, 29, 2, 1)];
         let changed = [batch(5, 22, 0, 2), batch(9, 9, 4, 2)];
         let all = [batch(3, 4, 0, 1), batch(5, 8, 0, 2), batch(9, 9, 4, 2), batch(10, 22, 0, 2), batch(23, 29, 2, 1)];

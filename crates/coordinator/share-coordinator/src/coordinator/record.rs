@@ -65,7 +65,8 @@ impl Record {
             UPDATE => {
                 let key = ShareUpdateKey::decode(&mut reader, VERSION)?;
                 let key = Key { group: key.group_id.as_ref().into(), topic: key.topic_id, partition: key.partition };
-                // Kafka writes no tombstones for updates: the snapshot's is enough.
+                // Ignore a tombstone for an update record. Kafka never writes one, because the tombstone for the
+                // snapshot record deletes the whole state.
                 let Some(value) = value else { return Ok(None) };
                 let mut reader = Reader::new(value);
                 let version = reader.i16()?;

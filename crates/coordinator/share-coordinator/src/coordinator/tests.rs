@@ -30,7 +30,8 @@ fn batch(first_offset: i64, last_offset: i64, state: i8, count: i16) -> StateBat
     StateBatch { first_offset, last_offset, state, count }
 }
 
-/// Runs a decision and applies its records. Returns the response and the records.
+/// Runs an operation on the coordinator state and applies the records that it produces. Returns the response and the
+/// records.
 fn run_and_apply(
     states: &mut ShareStates,
     decide: impl FnOnce(&mut ShareStates, &mut Effects<ShareStates>),
@@ -61,7 +62,8 @@ fn initialized_states() -> ShareStates {
     states
 }
 
-/// Matches the records that Kafka 4.4.0 wrote with two updates per snapshot: the third change is a full snapshot.
+/// The expected records are those that Kafka 4.4.0 wrote when configured for two updates per snapshot: the first two
+/// changes are update records, and the third is a full snapshot.
 #[test]
 fn updates_and_snapshots_match_kafka() {
     let mut states = initialized_states();
@@ -115,7 +117,7 @@ fn topic_deletion_deletes_share_state() {
 }
 
 #[test]
-fn snapshot_all_alone_restores_the_full_state() {
+fn full_state_can_be_restored_from_snapshot_all_records_alone() {
     let mut states = ShareStates::new(Settings::default(), image());
     let initial = InitialState { state_epoch: 0, start: 0 };
     let (reply, _) = run_and_apply(&mut states, |states, effects| {
@@ -201,7 +203,7 @@ impl TestDriver for Leaders {
 }
 
 #[test]
-fn i13_share_states_satisfy_machine_invariants() {
+fn share_coordinator_keeps_invariants_under_random_operations() {
     for seed in 0..100 {
         run_random_steps(&mut Leaders::default(), seed, 500);
     }

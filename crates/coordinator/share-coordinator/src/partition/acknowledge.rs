@@ -10,7 +10,7 @@ use types::{ApiError, ErrorCode, Monotonic};
 
 /// Acknowledge types, with Kafka's numeric codes.
 mod ack_type {
-    /// There is no record at this offset: it was compacted or is a marker.
+    /// There is no record at this offset, because compaction removed it or the offset holds a transaction marker.
     pub(super) const GAP: i8 = 0;
     pub(super) const ACCEPT: i8 = 1;
     pub(super) const RELEASE: i8 = 2;
@@ -60,8 +60,11 @@ struct AckChanges {
 }
 
 impl SharePartition {
-    /// Applies a member's acknowledgements of records that it holds. They take effect only when persisted: pass the
-    /// returned write to [`SharePartition::complete_write`] when it completes. Returns `None` if there is nothing to write.
+    /// Applies a member's acknowledgements of records that it has acquired. Returns the write that must be persisted,
+    /// or `None` if there is nothing to write.
+    ///
+    /// The acknowledgements take effect only once they are persisted. When the write completes, pass it to
+    /// [`SharePartition::complete_write`].
     ///
     /// # Errors
     ///
@@ -191,8 +194,9 @@ impl SharePartition {
         Ok(())
     }
 
-    /// Completes a write. If it failed, its records go back to their holder, unless the lock has expired. Returns
-    /// whether more records can now be acquired.
+    /// Handles the completion of a write to the share coordinator. If the write failed, its records stay acquired by
+    /// the member that acknowledged them, unless that member's lock has expired. Returns whether more records can now
+    /// be acquired.
     pub fn complete_write(&mut self, now: Monotonic, limits: &Limits, write: &Write, is_written: bool) -> bool {
         let start = self.start;
         let (mut is_free, mut earliest_expiry) = (false, self.next_lock_expiry);

@@ -1,10 +1,11 @@
-//! Acquires records: first those that were released, then new ones.
+//! Acquires records for a share group member. Released records are redelivered first, followed by records that were
+//! never delivered.
 
 use super::{AcquisitionLock, DeliveryState, InFlightRange, Limits, SharePartition, State};
 use std::sync::Arc;
 use types::Monotonic;
 
-/// Minimum delivery count at which redelivery is throttled to fewer records at a time.
+/// The lowest delivery count at which redelivery can be throttled. Throttled records are redelivered in smaller groups.
 const REDELIVERY_THROTTLE_THRESHOLD: i16 = 2;
 
 /// Whether a member acquires entire batches (KIP-1206).
@@ -90,7 +91,8 @@ impl SharePartition {
         from.map(|from| (from, self.next - 1))
     }
 
-    /// Returns the available in-flight ranges in order: gaps and released records.
+    /// Returns the in-flight offset ranges that can be acquired, in offset order. They consist of released records and
+    /// of gaps that were never delivered.
     pub(super) fn available_ranges(&self) -> impl Iterator<Item = (i64, i64)> {
         let mut at = self.start;
         self.ranges.iter().flat_map(move |(first, run)| {
@@ -117,7 +119,7 @@ impl SharePartition {
         let capacity = limits.max_record_locks - self.in_flight_count();
         let (remaining, last) = match capacity {
             1.. => (request.records_max.min(capacity), last.last),
-            // At the in-flight limit, only released records can be acquired.
+            // The limit on in-flight records is reached, so only released records can be acquired and no new ones.
             _ => (request.records_max.min(self.next - from), last.last.min(self.next - 1)),
         };
         self.skip(from, first.first);
@@ -214,7 +216,8 @@ impl SharePartition {
         end
     }
 
-    /// Acquires records up to `last_locked`. The rest of the range stays available.
+    /// Starts tracking the never-delivered records from `first` to `last`. Records up to `last_locked` are acquired,
+    /// and later records stay available.
     fn lock_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64, last_locked: i64) {
         let original_range = (first, last);
         let locked = InFlightRange {
@@ -231,9 +234,11 @@ impl SharePartition {
         acquisition.add_acquired(first, last_locked, 1);
     }
 
-    /// Reacquires the available records of a previously acquired range. Records with a high delivery count are handed
-    /// out in ever smaller groups, and alone on the last attempt, so that a poison record does not exhaust the
-    /// deliveries of others. Returns whether acquisition may continue after this range.
+    /// Acquires the available records of a range that was delivered before. Returns whether acquisition may continue
+    /// after this range.
+    ///
+    /// Records with a high delivery count are handed out in progressively smaller groups, and one at a time on the last
+    /// attempt. This keeps a poison record from using up the delivery attempts of the records around it.
     fn reacquire(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64) -> bool {
         let limit = acquisition.limits.max_deliveries;
         let throttled_from = REDELIVERY_THROTTLE_THRESHOLD.max(limit.saturating_add(1) / 2);

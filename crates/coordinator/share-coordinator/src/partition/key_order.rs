@@ -71,7 +71,8 @@ impl SharePartition {
                     }
                 }
                 availability => {
-                    // Do not start tracking new records beyond the requested number.
+                    // Once the requested number of records has been acquired, stop at the first record that is not in
+                    // flight yet, so that no additional records are tracked.
                     if left <= 0 && record.offset >= self.next {
                         is_full = true;
                         break;
@@ -111,7 +112,8 @@ impl SharePartition {
                 State::Is(DeliveryState::Available) => RecordAvailability::Available(run.count),
                 State::Is(_) => RecordAvailability::Complete,
                 State::Acquired(lock) if *lock.member == *member => RecordAvailability::HeldByMember,
-                // The acknowledgement's write can still fail.
+                // A record with a pending acknowledgement still counts as held, because the write that persists the
+                // acknowledgement can fail.
                 State::Acquired(_) | State::PendingWrite(..) => RecordAvailability::HeldByOther,
             },
         }
@@ -133,8 +135,8 @@ mod tests {
     const LIMITS: Limits =
         Limits { lock_ms: 1_000, max_record_locks: 8, max_deliveries: 5, renew_enabled: true, has_dlq: false };
 
-    /// Builds a log from keys: `a b a` is three records. `-` is a record without a key and `.` an offset without a
-    /// record.
+    /// Builds a log from a space-separated list of record keys. For example, `a b a` is three records. `-` stands for a
+    /// record without a key, and `.` for an offset without a record.
     fn log(keys: &str) -> Vec<KeyedRecord> {
         let keys = keys.split(' ').enumerate().filter(|(_, key)| *key != ".");
         let keyed = |(at, key): (usize, &str)| KeyedRecord {
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn key_stays_with_one_member_until_acknowledged() {
+    fn records_with_same_key_go_to_only_one_member_until_acknowledged() {
         let log = log("a b a c b - a");
         let mut partition = SharePartition::new(0, &[]).unwrap();
         assert_eq!(acquire(&mut partition, "one", 1, &log), [(0, 0, 1)]);
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn unwritten_records_are_redelivered_when_a_restored_window_is_full() {
+    fn records_acquired_under_previous_leader_are_redelivered_even_at_in_flight_limit() {
         // Offsets 0 to 6 were acquired under the previous leader, which does not persist acquisitions.
         let acknowledged =
             crate::StateBatch { first_offset: 7, last_offset: 7, state: DeliveryState::Acknowledged.code(), count: 1 };

@@ -181,10 +181,10 @@ fn acquire_and_release_match_kafka() {
     check(include_str!("../../testdata/partition.txt"));
 }
 
-/// In any sequence of events, a record has at most one holder, is not delivered beyond the limit, and is eventually
-/// complete.
+/// Checks that under any sequence of events, a record is held by at most one member, is not delivered more often than
+/// the delivery limit allows, and is eventually acknowledged or archived.
 #[test]
-fn random_members_complete_every_record() {
+fn every_record_completes_under_random_member_behavior() {
     for seed in 0..300 {
         let mut rng = types::SeededRng::new(seed);
         let mut play = SharePartitionFixture::new();

@@ -6,8 +6,9 @@ use coordinator_core::TransactionOutcome;
 use protocol::messages::transaction_log_value::TransactionLogValue;
 use types::Timestamp;
 
-/// The key and values of transactional ID `tx`, in log order: initialization, a committed transaction with two
-/// partitions, an aborted transaction, and an open one that the next InitProducerId aborts.
+/// The hex-encoded record key of transactional ID `tx`. `VALUES` holds the record values that Kafka wrote for it, in
+/// log order. They cover initialization, a committed transaction with two partitions, an aborted transaction, and an
+/// open transaction that the next InitProducerId aborts.
 const KEY: &str = "000000027478";
 const VALUES: [&str; 11] = [
     "0001000000000000000200000000ea600000000001a28a538760ffffffffffffffff0100080000000000000002",

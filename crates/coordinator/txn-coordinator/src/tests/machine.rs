@@ -1,7 +1,7 @@
-//! Runs the randomized machine harness with producers that share two transactional IDs.
+//! Runs the randomized state machine test harness with producers that share two transactional IDs.
 //!
-//! Also checks that each transaction has only one outcome, and that no markers of the next transaction are written
-//! before the previous one completes.
+//! Also checks that each transaction has only one outcome, and that no markers of a transaction are written before the
+//! previous transaction has completed.
 
 use super::producer;
 use crate::{Add, End, Init, Markers, Partitions, Settings, Transactions, TxnReply};
@@ -124,7 +124,7 @@ impl TestDriver for Producers {
 }
 
 #[test]
-fn i13_transactions_satisfy_machine_invariants() {
+fn transactions_keep_invariants_under_random_operations() {
     for seed in 0..200 {
         run_random_steps(&mut Producers::default(), seed, 800);
     }

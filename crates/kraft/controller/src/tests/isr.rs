@@ -125,7 +125,7 @@ fn invalid_isr_changes_are_rejected() {
 }
 
 #[test]
-fn controlled_shutdown_moves_leadership_first() {
+fn controlled_shutdown_completes_only_after_leadership_has_moved() {
     let mut rig = fixture();
     let stop = BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat(1, 1, &[]) };
     let slow = BrokerHeartbeatRequest { current_metadata_offset: 100, ..heartbeat(3, 3, &[]) };
@@ -184,7 +184,8 @@ fn eligible_leader_replicas_can_lead_again() {
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr), now.leader_recovery_state), (NodeId(2), vec![2], 0));
 
-    // After `min.insync.replicas` changes, it is no longer known which replicas have all committed records.
+    // Changing `min.insync.replicas` clears the eligible leader replicas, because it is then no longer known which
+    // replicas have all committed records.
     assert_eq!(ids(&now.elr), [1]);
     assert_eq!(alter_min_isr(&mut rig, 2, "t", "1"), 0);
     assert!(partition(&rig).elr.is_empty());
@@ -202,7 +203,7 @@ fn eligible_leader_replicas_can_lead_again() {
 }
 
 #[test]
-fn reused_id_of_unregistered_broker_is_not_eligible() {
+fn new_broker_reusing_an_unregistered_id_is_not_an_eligible_leader_replica() {
     let mut rig = elr_fixture();
     [3, 2].into_iter().for_each(|node| rig.fence_broker(node));
     rig.send_request(&UnregisterBrokerRequest { broker_id: 2, ..Default::default() });
@@ -212,16 +213,18 @@ fn reused_id_of_unregistered_broker_is_not_eligible() {
     assert_eq!((now.leader, ids(&now.elr)), (NodeId::NONE, vec![1]));
 }
 
-/// Regression test: the partition was created without a leader, and without a replica that could become one.
+/// Regression test: a partition assigned only to a broker that was shutting down was created without a leader, and
+/// without any replica that could become the leader.
 #[test]
-fn partition_cannot_be_created_only_on_stopping_broker() {
+fn partition_cannot_be_created_if_its_only_replica_is_shutting_down() {
     let mut rig = fixture();
     rig.send_request(&BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat(1, 1, &[]) });
     let assignments = vec![CreatableReplicaAssignment { broker_ids: vec![1], ..Default::default() }];
     assert_eq!(rig.create(CreatableTopic { assignments, ..topic("u", -1, -1) }).0, ErrorCode::InvalidReplicaAssignment);
 }
 
-/// Otherwise the leader could assume that a re-added replica still has the records that its broker deleted.
+/// Dropping a replica must bump the leader epoch. Otherwise, if the replica were added again, the leader could assume
+/// that it still has the records that its broker has deleted.
 #[test]
 fn dropping_a_replica_bumps_the_leader_epoch() {
     let mut rig = fixture();
@@ -246,7 +249,8 @@ fn replication_factor_during_reassignment_is_that_of_target_replicas() {
     }
 }
 
-/// Restarts and unfences a broker, reporting the broker epoch of its last clean shutdown.
+/// Restarts a broker and unfences it. The registration reports `previous_broker_epoch` as the epoch of the broker's
+/// last clean shutdown, so -1 simulates an unclean shutdown.
 fn restart(rig: &mut ControllerFixture, node: i32, previous_broker_epoch: i64) {
     let again = BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, ..registration(node) };
     let decision = rig.controller.register_broker(Monotonic(0), &again, Offset(200)).unwrap();
@@ -254,7 +258,8 @@ fn restart(rig: &mut ControllerFixture, node: i32, previous_broker_epoch: i64) {
     rig.send_request(&heartbeat(node, epoch, &[]));
 }
 
-/// Observed with Apache Kafka 4.4.0 in December 2026: three replicas, `min.insync.replicas=2`, no unclean elections.
+/// The expected states were observed with Apache Kafka 4.4.0 in December 2026, using three replicas,
+/// `min.insync.replicas=2` and unclean leader election disabled.
 #[test]
 fn last_known_leader_is_elected_after_all_replicas_crash() {
     let mut rig = elr_fixture();
@@ -318,10 +323,10 @@ fn reassign(rig: &mut ControllerFixture, replicas: Option<Vec<i32>>) -> ErrorCod
     ErrorCode::from_code(reply.responses[0].partitions[0].error_code).unwrap()
 }
 
-/// Regression test: the second reassignment dropped all replicas that the first had added, and their brokers deleted
-/// them.
+/// Regression test: when a second reassignment replaced an unfinished one, it dropped all replicas that the first had
+/// added, even those eligible to lead. Their brokers then deleted the data.
 #[test]
-fn i1_replaced_reassignment_keeps_electable_replicas() {
+fn replacing_a_reassignment_keeps_replicas_that_are_eligible_to_lead() {
     for (mut rig, fenced) in [(fixture(), &[1][..]), (elr_fixture(), &[1]), (elr_fixture(), &[1, 2])] {
         assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
         assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
@@ -333,9 +338,10 @@ fn i1_replaced_reassignment_keeps_electable_replicas() {
     }
 }
 
-/// Matches Kafka. Regression test: the reassignment completed immediately and left only one of two replicas in sync.
+/// Regression test: a reassignment that lowered the replication factor to two completed immediately, leaving only one
+/// of the two replicas in sync. The expected behavior matches Kafka.
 #[test]
-fn shrinking_reassignment_waits_until_all_are_in_sync() {
+fn reassignment_that_lowers_replication_factor_waits_for_all_target_replicas_to_be_in_sync() {
     let mut rig = fixture();
     assert_eq!(alter(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
     assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
@@ -344,7 +350,8 @@ fn shrinking_reassignment_waits_until_all_are_in_sync() {
     assert_eq!(ids(&partition(&rig).replicas), [1, 3]);
 }
 
-/// Regression test: one late heartbeat extended the next session to as much as 8 s.
+/// Regression test: a single late heartbeat was taken as the broker's regular interval, which lengthened its next
+/// session to as much as 8 s.
 #[test]
 fn session_grows_only_for_consistently_slow_heartbeats() {
     for (heartbeats_ms, session_ms) in [([0, 500, 2_500], 3_000), ([0, 2_000, 4_000], 8_000)] {
@@ -391,7 +398,7 @@ fn unregistered_broker_is_removed() {
 }
 
 #[test]
-fn new_controller_fences_brokers_after_a_full_session() {
+fn new_controller_waits_a_full_session_timeout_before_fencing_brokers() {
     let mut rig = fixture();
     let now = Monotonic(0).plus_millis(50_000);
     rig.controller.start_sessions(now, NodeId(1), None);
@@ -403,7 +410,7 @@ fn new_controller_fences_brokers_after_a_full_session() {
 }
 
 #[test]
-fn failed_controllers_broker_gets_no_fresh_session() {
+fn session_of_broker_on_failed_controller_node_starts_at_last_contact() {
     let mut rig = fixture();
     let at = |ms| Monotonic(0).plus_millis(ms);
     rig.controller.start_sessions(at(50_000), NodeId(1), Some((NodeId(2), at(48_000))));
@@ -413,7 +420,8 @@ fn failed_controllers_broker_gets_no_fresh_session() {
     assert_eq!(ids(&partition(&rig).isr), [1, 3]);
 }
 
-/// Observed with Apache Kafka brokers, which send a heartbeat every 2 s: one late heartbeat cost them their partitions.
+/// Regression test for a problem observed with Apache Kafka brokers, which send a heartbeat only every 2 s: a single
+/// late heartbeat caused such a broker to be fenced and lose leadership of its partitions.
 #[test]
 fn slow_heartbeat_interval_extends_the_session() {
     let mut rig = fixture();
@@ -430,7 +438,8 @@ fn slow_heartbeat_interval_extends_the_session() {
     assert!(!rig.controller.fence_expired(at(60_000), NodeId::NONE, &BTreeMap::new()).is_empty());
 }
 
-/// A topic that prefers availability to durability gets any available leader. Other topics wait for an in-sync replica.
+/// With `unclean.leader.election.enable=true`, any available replica can become the leader. Otherwise, the partition
+/// has no leader until an in-sync replica returns.
 #[test]
 fn unclean_election_happens_only_if_enabled() {
     for (value, leader, isr) in [("false", NodeId::NONE, vec![1]), ("true", NodeId(2), vec![2])] {

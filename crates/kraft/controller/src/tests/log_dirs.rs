@@ -62,7 +62,7 @@ fn state(rig: &ControllerFixture, name: &str, index: i32) -> (i32, Vec<i32>, Vec
 }
 
 #[test]
-fn place_replicas_assigns_dirs_only_for_given_broker() {
+fn assign_replica_dirs_changes_only_replicas_of_the_given_broker() {
     let mut rig = fixture();
     let request = CreateTopicsRequest { topics: vec![topic("t", 2, 2)], ..CreateTopicsRequest::default() };
     let mut decision = rig.controller.create_topics(&request, crate::UNLIMITED_QUOTA);
@@ -94,7 +94,8 @@ fn offline_log_dir_affects_only_its_own_partitions() {
     let mut rig = fixture();
     create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)], &[Uuid::UNASSIGNED_DIR]]);
     let epoch = partition(&rig, "t", 1).leader_epoch;
-    // One record for the broker and one for the partition.
+    // The heartbeat writes two records: one that updates the broker's log directories, and one for the affected
+    // partition.
     assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 2);
     assert_eq!(rig.controller.image().broker(NodeId(1)).unwrap().record.log_dirs, [Uuid(1_000)]);
     assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
@@ -107,7 +108,8 @@ fn offline_log_dir_affects_only_its_own_partitions() {
         0,
         "an already reported directory should write no records"
     );
-    // A replica assigned to a directory that was already offline.
+    // Create a replica that is assigned to a log directory that is already offline. The next heartbeat must take the
+    // replica offline too.
     create(&mut rig, "late", &[1], &[&[Uuid(1_001)]]);
     assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 1);
     assert_eq!(state(&rig, "late", 0), (-1, vec![1], vec![1]));
@@ -117,11 +119,12 @@ fn offline_log_dir_affects_only_its_own_partitions() {
 fn leader_is_reelected_only_when_its_log_dir_is_online() {
     let mut rig = fixture();
     create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)]]);
-    // As after a crash: the broker was never fenced and still leads a partition that it cannot open.
+    // Simulate a restart after a crash, with one log directory missing. The broker was never fenced, so it still leads
+    // a partition that it cannot open.
     register(&mut rig, 1, &[Uuid(1_000)], 50);
     assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
-    // As after a clean shutdown.
+    // Simulate a restart after a clean shutdown, in which the broker is fenced before it registers again.
     let records = rig.controller.fence(NodeId(1));
     rig.commit(ControllerResult { records, response: () });
     register(&mut rig, 1, &[Uuid(1_000)], 60);
@@ -132,7 +135,7 @@ fn leader_is_reelected_only_when_its_log_dir_is_online() {
 }
 
 #[test]
-fn other_replica_leads_unless_its_log_dir_is_offline() {
+fn follower_takes_over_from_failed_log_dir_only_if_its_own_log_dir_is_online() {
     let mut rig = fixture();
     create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)], &[Uuid(1_000), Uuid(2_001)]]);
     send_heartbeat(&mut rig, 2, 2, &[Uuid(2_001)]);
@@ -142,7 +145,7 @@ fn other_replica_leads_unless_its_log_dir_is_offline() {
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1, 2]));
 }
 
-/// Observed with Apache Kafka 4.4.0 in December 2026.
+/// The expected behavior was observed with Apache Kafka 4.4.0 in December 2026.
 #[test]
 fn broker_with_only_cordoned_log_dir_keeps_leading_but_gets_no_new_partitions() {
     let mut rig = ControllerFixture::new(1);

@@ -118,9 +118,11 @@ fn token_cannot_outlive_its_max_lifetime() {
     assert_eq!(left, [token.token_id], "the short-lived token should be removed");
 }
 
-/// S36: neither ACLs nor being the requester allow another user to change a token.
+/// A user who is neither the owner nor a renewer cannot renew or expire a token, even if that user requested the token
+/// or has ACLs on it (S36 in `docs/internals/attacks.md`).
+/// Covers attack S36 of `docs/internals/attacks.md`.
 #[test]
-fn s36_only_owner_and_renewers_can_change_a_token() {
+fn only_owner_and_renewers_can_renew_or_expire_a_token() {
     let mut controller = controller_with_tokens();
     let renewers = |kind: &'static str| {
         let renewer = CreatableRenewers {
@@ -142,18 +144,22 @@ fn s36_only_owner_and_renewers_can_change_a_token() {
     assert_eq!(renew(&mut controller, "User:bob", NOW, b"guess", -1), Err(ErrorCode::DelegationTokenNotFound));
 }
 
-/// S37: a token always authenticates as a `User`, whatever principal type its owner was given.
+/// A token always authenticates as a `User`, so an owner of any other principal type must be rejected (S37 in
+/// `docs/internals/attacks.md`).
+/// Covers attack S37 of `docs/internals/attacks.md`.
 #[test]
-fn s37_token_owner_must_be_an_ordinary_user() {
+fn token_owner_must_be_an_ordinary_user() {
     for (kind, name) in [("Group", "admin"), ("", "admin"), ("User", "*"), ("User", "ANONYMOUS")] {
         let created = create(&mut controller_with_tokens(), "User:alice", &request_for_owner(kind, name));
         assert_eq!(created, Err(ErrorCode::InvalidPrincipalType), "{kind}:{name}");
     }
 }
 
-/// S47: every node keeps all tokens in memory.
+/// The number of tokens per user is limited because every node keeps all tokens in memory (S47 in
+/// `docs/internals/attacks.md`).
+/// Covers attack S47 of `docs/internals/attacks.md`.
 #[test]
-fn s47_tokens_per_user_are_limited() {
+fn token_creation_fails_when_user_reaches_token_limit() {
     let mut controller = controller_with_tokens();
     for number in 0..TOKENS_MAX {
         let (requester, token_id) = (Cow::Borrowed("User:alice"), Cow::Owned(number.to_string()));

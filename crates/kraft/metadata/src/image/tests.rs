@@ -68,7 +68,7 @@ fn leader_change_bumps_leader_and_partition_epochs() {
 }
 
 #[test]
-fn transaction_is_visible_only_after_it_ends() {
+fn metadata_transaction_is_visible_only_after_it_ends() {
     let begin_txn: MetadataRecord<'static> = BeginTransactionRecord::default().into();
     let mut image = image(&[begin_txn, topic(9, "t")]);
     assert!(image.topics().is_empty() && image.in_transaction());

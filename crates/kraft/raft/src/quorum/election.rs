@@ -37,11 +37,12 @@ const REPLICAS_MAX: usize = 1_000;
 pub(super) enum Role {
     /// Before the first step.
     Starting,
-    /// Knows no leader, and may have voted. Starts an election at the deadline.
+    /// The node knows no leader, and may already have voted in this epoch. It starts an election at `deadline`.
     Unattached { deadline: Monotonic },
     /// Fetches from the leader. Observers have this role too.
     Follower(FollowerState),
-    /// Collects votes as a candidate, or pre-votes in what Kafka calls the prospective state.
+    /// The node is collecting votes as a candidate or, if `pre_vote` is set, collecting pre-votes (Kafka's prospective
+    /// state).
     Campaigning { pre_vote: bool, votes: Votes, deadline: Monotonic, retry_at: Monotonic },
     /// Leads the epoch.
     Leader {
@@ -59,7 +60,7 @@ pub(super) enum Role {
         /// quorum becomes dynamic.
         reported_voters: BTreeMap<NodeId, Voter>,
     },
-    /// Was the leader and has resigned.
+    /// The node was the leader of this epoch and has resigned.
     Resigned { deadline: Monotonic },
 }
 
@@ -79,7 +80,8 @@ pub(super) struct FollowerState {
     pub(super) fetching_snapshot: Option<SnapshotId>,
     /// The earliest time to send the next voter change request to the leader.
     pub(super) next_voter_change_at: Monotonic,
-    /// Whether the leader has acknowledged this static voter's UpdateRaftVoter request.
+    /// Whether the leader has acknowledged this node's UpdateRaftVoter request. Used in a static quorum, where no log
+    /// record confirms the update.
     pub(super) is_update_acked: bool,
 }
 
@@ -190,9 +192,11 @@ impl Quorum {
         self.now.plus(timeout).plus(jitter)
     }
 
-    /// Returns when to start an election if the leader stops responding now. All followers receive a record at the same
-    /// time, so their deadlines are staggered: two concurrent candidates would both wait for the unresponsive node's
-    /// vote.
+    /// Returns the time at which this follower starts an election if it hears nothing more from the leader.
+    ///
+    /// Each voter adds a different delay, because followers receive responses at the same moment and would otherwise
+    /// time out together. Two simultaneous candidates would split the vote, and both would wait for the unresponsive
+    /// leader's vote.
     pub(super) fn fetch_deadline(&self) -> Monotonic {
         let rank = self.voter_states.keys().position(|node| *node == self.local_id()).unwrap_or(0);
         let timing = self.settings.timeouts;
@@ -226,8 +230,8 @@ impl Quorum {
     /// Adopts the epoch and leader reported by another node, and follows that leader. An epoch has only one leader, so
     /// a different leader for the same epoch is ignored.
     ///
-    /// An observer does not adopt an epoch without a leader. The only voter in that epoch may be gone, and the observer
-    /// could then never follow a leader of an earlier epoch.
+    /// An observer does not adopt an epoch that has no leader. The only voter that reached that epoch may be gone, and
+    /// because epochs never decrease, the observer could then never follow a leader of an earlier epoch.
     pub(super) fn learn_leader(&mut self, epoch: LeaderEpoch, leader: Option<NodeId>, out: &mut Vec<Output>) {
         let leader = leader.filter(|leader| *leader != self.local_id());
         let is_newer = epoch > self.state.epoch;
@@ -241,8 +245,8 @@ impl Quorum {
         }
     }
 
-    /// Returns whether this leader of the current epoch is new to this node, or is the known leader that it had stopped
-    /// following.
+    /// Returns whether this node should start following `leader`, the leader of the current epoch. That is the case if
+    /// the node did not know the leader yet, or knew it but had stopped following it.
     fn should_follow(&self, leader: NodeId) -> bool {
         let has_stopped = matches!(self.role, Role::Unattached { .. });
         self.state.leader.is_none_or(|known| known == leader && has_stopped)
@@ -298,8 +302,9 @@ impl Quorum {
         out.extend(unresponsive.map(|to| Output::SendRequest { to, request: Request::Vote(request(to)) }));
     }
 
-    /// Handles a vote request, even if this node does not know itself or the candidate as a voter. The record that
-    /// makes them voters may exist only in the candidate's log, and its majority may depend on this vote (KIP-853).
+    /// Handles a vote request, even if this node's voter set does not include this node or the candidate. The record
+    /// that added them may exist only in the candidate's log, and the candidate may need this vote to reach a majority
+    /// (KIP-853).
     pub(super) fn on_vote(&mut self, from: NodeId, id: RequestId, request: VoteRequest, out: &mut Vec<Output>) {
         if request.epoch > self.state.epoch {
             self.become_unattached(request.epoch, out);
@@ -308,7 +313,8 @@ impl Quorum {
         let local_dir = self.settings.local_replica.directory_id;
         let is_for_self =
             [local_dir, Uuid::ZERO].contains(&request.voter_directory_id) || self.has(InjectedBug::ReplacedDiskVotes);
-        // Otherwise an observer with the most up-to-date log would block the election.
+        // If a candidate with an outdated log asks this observer for its vote, the observer must run for election
+        // itself. It has to deny the vote, so the election would otherwise never complete.
         self.must_start_election |= request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
         let granted = is_for_self
             && request.epoch == self.state.epoch
@@ -320,8 +326,8 @@ impl Quorum {
         let pre_vote = request.pre_vote;
         let response = VoteResponse { epoch: self.state.epoch, leader: self.leader(), granted, pre_vote };
         out.push(Output::Respond { request: id, response: Response::Vote(response) });
-        // The other node denied a pre-vote while it still followed the leader. It no longer does and cannot win itself,
-        // so retry.
+        // The sender denied this node's pre-vote earlier, while it still followed the leader. Its own pre-vote request
+        // shows that it has since lost the leader, and its log is too far behind for it to win, so ask it again.
         if let Role::Campaigning { pre_vote: true, votes, .. } = &mut self.role
             && (request.pre_vote && !up_to_date)
             && votes.denied.remove(&from)
@@ -362,7 +368,8 @@ impl Quorum {
     }
 
     pub(super) fn on_vote_response(&mut self, from: NodeId, response: VoteResponse, out: &mut Vec<Output>) {
-        // A voter that has also lost the leader still names it when granting a pre-vote.
+        // Ignore the leader named in a granted pre-vote. The voter granted it because the voter has also lost contact
+        // with that leader.
         if !(response.pre_vote && response.granted) {
             self.learn_leader(response.epoch, response.leader, out);
         }
@@ -433,7 +440,8 @@ impl Quorum {
         }
     }
 
-    /// Returns when this leader resigns, unless enough voters to form a majority with it fetch first.
+    /// Returns the time at which this leader must resign unless it receives fetches from a majority of voters, counting
+    /// itself.
     fn quorum_deadline(&self) -> Option<Monotonic> {
         let Role::Leader { fetched_at, .. } = &self.role else { return None };
         let others = self.majority() - usize::from(self.is_voter());

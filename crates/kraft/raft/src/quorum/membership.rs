@@ -34,9 +34,11 @@ impl Quorum {
         }
     }
 
-    /// Returns whether this node may become leader. A removed voter may be the only node with the removal record, so
-    /// the others may need it until that record is committed. If it does not know what is committed, it finds out from
-    /// a candidate's request.
+    /// Returns whether this node may become leader.
+    ///
+    /// A removed voter may still lead until its removal is committed, because it may be the only node that has the
+    /// removal record and the remaining voters may need its log. If the node does not know whether the removal is
+    /// committed, a candidate's vote request tells it that it is still needed.
     pub(super) fn may_lead(&self) -> bool {
         let me = &self.settings.local_replica;
         let was_voter = || self.voters.voters_at(self.high_watermark).has(me.node, me.directory_id);
@@ -159,8 +161,9 @@ impl Quorum {
         if is_settled { Ok(Some(voters)) } else { Err(VoterChangeOutcome::ChangePending) }
     }
 
-    /// Returns whether enough of `voters` are alive to commit their own record. Kafka does not check this: there, a
-    /// quorum of three with one dead voter is permanently lost if one of the other two is removed.
+    /// Returns whether a majority of `voters` is alive, which is required to commit the record that makes them the
+    /// voter set. Kafka lacks this check, so a Kafka quorum of three with one dead voter is permanently lost if one of
+    /// the two live voters is removed.
     fn has_live_majority(&self, voters: &VoterSet) -> bool {
         let Role::Leader { replicas, .. } = &self.role else { return false };
         let timeout = self.settings.timeouts.voter_liveness_timeout();
@@ -171,8 +174,9 @@ impl Quorum {
         voters.voters.values().filter(lives).count() > voters.voters.len() / 2
     }
 
-    /// Returns whether the voter set may change. A record of the leader's own epoch must be committed first: an earlier
-    /// leader may have started a change unknown to this one, and could commit it with a different majority.
+    /// Returns whether the leader may start a voter change. The leader must first commit a record of its own epoch.
+    /// Until then, an earlier leader could be reelected and use a different majority to commit a change that the
+    /// current leader has never seen.
     fn can_change_voters(&self) -> bool {
         let leads_for_sure = self.high_watermark > self.epoch_start || self.has(InjectedBug::EarlyVoterChange);
         leads_for_sure
@@ -194,8 +198,9 @@ impl Quorum {
         }
     }
 
-    /// Disables auto-join once this node has been a voter, so that it does not rejoin after being removed. Returns true
-    /// if this call disabled it. The server then persists that for this disk; see [`super::Settings::auto_join`].
+    /// Disables auto-join once this node has been a voter, so that the node does not rejoin after being removed.
+    /// Returns true if auto-join was enabled before this call, in which case the server must persist the change on
+    /// disk; see [`super::Settings::auto_join`].
     pub fn disable_auto_join(&mut self) -> bool {
         let me = &self.settings.local_replica;
         let ends = self.settings.auto_join && self.voters.was_voter(me.node, me.directory_id, self.high_watermark);
@@ -213,7 +218,8 @@ impl Quorum {
                 is_changed.then_some(VoterChange::Update { epoch: self.state.epoch, voter })
             }
             _ if !self.settings.auto_join || voters.kraft_version == 0 || !self.is_caught_up() => None,
-            // This node's disk was replaced.
+            // The voter set lists this node's ID with a different directory ID, so the node's disk was replaced. Remove
+            // the stale entry first.
             Some(known) => Some(VoterChange::Remove { node: me.node, directory_id: known.directory_id }),
             None => Some(VoterChange::Add { voter: me.clone(), ack_when_committed: false }),
         }
@@ -231,8 +237,8 @@ impl Quorum {
         Self::send_request(leader, Request::ChangeVoters(change), out);
     }
 
-    /// Records that the leader accepted this node's update. A static quorum's leader keeps it in memory only, so no
-    /// record confirms it.
+    /// Records that the leader accepted this node's UpdateRaftVoter request. In a static quorum the leader keeps the
+    /// update only in memory, so the response is the only confirmation.
     pub(super) fn on_voter_change_response(&mut self, from: NodeId, outcome: VoterChangeOutcome) {
         if let Role::Follower(following) = &mut self.role
             && following.leader == from

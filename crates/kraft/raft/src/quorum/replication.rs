@@ -57,7 +57,8 @@ impl Quorum {
         let correlation = self.correlation + 1;
         let Role::Follower(following) = &mut self.role else { return };
         following.next_fetch_at = again;
-        // Otherwise a sync is in progress, and `fetch_when_durable` sends the fetch when it completes.
+        // Fetch only if the whole log is on disk and no snapshot is being fetched. If a sync is still in progress,
+        // `fetch_when_durable` sends the fetch when the sync completes.
         if is_synced && following.fetching_snapshot.is_none() {
             following.in_flight_fetch = Some(correlation);
             let leader = following.leader;
@@ -86,8 +87,8 @@ impl Quorum {
     }
 
     /// Returns the high watermark to report to followers, or [`Offset::NONE`] until a record of this leader's epoch is
-    /// committed. Until then a new leader's value can be lower than theirs, and an Apache Kafka follower exits if the
-    /// high watermark decreases.
+    /// committed. Before that, a new leader's high watermark can be lower than a follower's, and an Apache Kafka
+    /// follower exits if the high watermark decreases.
     fn reported_high_watermark(&self) -> Offset {
         if self.is_leader() && self.high_watermark <= self.epoch_start { Offset::NONE } else { self.high_watermark }
     }
@@ -120,8 +121,9 @@ impl Quorum {
         let known = self.log.epoch_end(request.log_end.epoch);
         let is_ignored = self.has(InjectedBug::DivergenceIgnored) && request.log_end.end <= self.log_end();
         if (known.epoch != request.log_end.epoch || known.end < request.log_end.end) && !is_ignored {
-            // Kafka followers treat a negative epoch as no divergence and would repeat the fetch forever. An epoch
-            // older than this log has no records in it, so it ends at the log start offset.
+            // If the follower's epoch is older than every epoch in this log, report the follower's own epoch as ending
+            // at the log start offset. Do not report -1, because Kafka followers treat a negative epoch as no
+            // divergence and would repeat the fetch forever.
             let epoch = if known.epoch == LeaderEpoch::NONE { request.log_end.epoch } else { known.epoch };
             response.diverging = Some(EpochEnd { epoch, ..known });
             return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
@@ -133,8 +135,8 @@ impl Quorum {
         self.complete_ready_fetches(out);
     }
 
-    /// Delays a fetch until there is something new. A replica has one fetch at a time, so any earlier one is abandoned
-    /// and completed.
+    /// Delays a fetch until there are new records or a new high watermark. A replica has only one fetch in flight, so
+    /// an earlier delayed fetch from the same replica is obsolete and gets an empty response.
     fn delay_fetch(&mut self, from: NodeId, request: RequestId, fetch: FetchRequest, out: &mut Vec<Output>) {
         let deadline = self.now.plus(self.settings.timeouts.fetch_wait);
         let now = self.now;
@@ -186,15 +188,16 @@ impl Quorum {
         if let Role::Unattached { deadline } = &mut self.role
             && !may_lead
         {
-            // The queried voter knows no leader either.
+            // The voter that this observer asked does not know a leader either, so try again after a short backoff.
             *deadline = (*deadline).min(now.plus(timing.retry_backoff));
         }
         let Role::Follower(following) = &mut self.role else { return };
         if !may_lead && is_leaders {
             following.deadline = deadline;
         } else if !may_lead && was_abandoned {
-            // The queried voter may be about to time out on this leader too. A broker must find the next leader within
-            // one session timeout, so it waits only half as long this time, unless the leader itself responds.
+            // The voter still names the leader that this observer had given up on, but may be about to time out on that
+            // leader too. A broker must find the next leader within one session timeout, so wait only half the fetch
+            // timeout, unless the leader itself responds.
             following.deadline = now.plus(timing.fetch_timeout / 2);
         }
         if following.leader != from || following.in_flight_fetch != Some(response.correlation) {

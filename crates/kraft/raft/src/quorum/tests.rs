@@ -38,7 +38,7 @@ fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Outp
 }
 
 #[test]
-fn r15_sole_voter_persists_its_vote_before_leading() {
+fn sole_voter_persists_its_vote_before_leading() {
     let (quorum, out) = elected_leader(1, true, 0);
     let [Output::Persist(vote), Output::Persist(leader), Output::Append(batch)] = out.as_slice() else {
         panic!("{out:?}")
@@ -61,7 +61,7 @@ fn one_of_three_voters_cannot_elect_itself() {
 }
 
 #[test]
-fn r19_old_epoch_records_commit_only_with_a_current_epoch_record() {
+fn old_epoch_records_commit_only_with_a_current_epoch_record() {
     let (mut quorum, mut out) = elected_leader(1, false, 10);
     out.clear();
     quorum.on_durable(NodeId(1), Offset(10), &mut out);
@@ -88,10 +88,10 @@ fn high_watermark_counts_only_synced_records_and_never_decreases() {
     assert_eq!(bases, [Offset(0), Offset(1)]);
 }
 
-/// Seen with an Apache Kafka voter that had briefly been leader, and a Thalweg leader with an empty log: Kafka treats a
-/// diverging epoch of -1 as no divergence.
+/// Regression test for a bug seen with a Thalweg leader whose log was empty and an Apache Kafka voter that had briefly
+/// been leader. The leader must not report a diverging epoch of -1, because Kafka treats that as no divergence.
 #[test]
-fn diverging_epoch_is_set_for_an_epoch_older_than_the_log() {
+fn fetch_with_epoch_older_than_leader_log_gets_nonnegative_diverging_epoch() {
     let (mut quorum, mut out) = elected_leader(1, false, 0);
     quorum.step(Monotonic(0), Timestamp(5), RaftInput::Durable(Offset(1)), &mut out);
     quorum.state.epoch = LeaderEpoch(2);
@@ -110,8 +110,8 @@ fn diverging_epoch_is_set_for_an_epoch_older_than_the_log() {
     assert_eq!(response.diverging, Some(EpochEnd { epoch: LeaderEpoch(1), end: Offset::ZERO }));
 }
 
-/// Seen with Apache Kafka voters: a newly started leader reported a high watermark of 0, lower than theirs, and they
-/// exited.
+/// Regression test: a newly started leader reported a high watermark of 0 to Apache Kafka voters that already knew a
+/// higher one, which made those voters exit.
 #[test]
 fn new_leader_reports_no_high_watermark_before_its_first_commit() {
     let (mut quorum, mut out) = elected_leader(1, false, 10);
@@ -151,7 +151,7 @@ fn diverge_at(end: i64) -> Offset {
 }
 
 #[test]
-fn r14_follower_halts_instead_of_truncating_committed_records() {
+fn follower_halts_instead_of_truncating_committed_records() {
     assert_eq!(diverge_at(5), Offset(5));
     let halted = std::panic::catch_unwind(|| diverge_at(4)).expect_err("truncating committed records should panic");
     assert!(halted.downcast_ref::<String>().is_some_and(|reason| reason.contains("below the high watermark 5")));
@@ -182,7 +182,7 @@ fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
     (0..60_000).step_by(10).find(has_found).expect("the observer should find the leader within a minute") - elected_at
 }
 
-/// The new leader fences a broker that takes 3 s to find it.
+/// An observer must find a new leader quickly, because the new leader fences any broker that takes 3 s to reach it.
 #[test]
 fn observer_finds_new_leader_within_half_a_session_timeout() {
     for seed in 0..20 {
@@ -193,7 +193,8 @@ fn observer_finds_new_leader_within_half_a_session_timeout() {
     }
 }
 
-/// An epoch near `i32::MAX` used to be persisted, and the next election overflowed it at every startup.
+/// Regression test: a node used to persist a peer's epoch near `i32::MAX`. The next election then overflowed the epoch,
+/// and did so again after every restart.
 #[test]
 fn peer_cannot_exhaust_the_epoch_range() {
     let log_end = EpochEnd::EMPTY;

@@ -35,7 +35,8 @@ pub(super) fn read(
     for bag in &archive.keys {
         let id = bag.local_key_id.as_ref().map(|id| &id.0);
         let leaf = archive.certs.iter().position(|other| id.is_some() && other.local_key_id.as_ref() == id);
-        // A store with a single key need not tag its certificate, which then comes first.
+        // In a store with a single key, no certificate has to be marked as belonging to the key. If none is marked, the
+        // first certificate is the key's.
         let chain = all.get(leaf.unwrap_or(0)).map_or_else(Vec::new, |leaf| build_chain(leaf.clone(), &all));
         keys.push(KeyEntry { key: bag.key.as_der().to_vec(), chain });
     }
@@ -44,8 +45,9 @@ pub(super) fn read(
     Ok(KeyStore { keys, certificates })
 }
 
-/// Reads each part of a store with the first of `passwords` that works, without checking the store's MAC. The library
-/// takes one password for everything, but Java allows a separate key password.
+/// Reads each part of a PKCS #12 store with the first of `passwords` that decrypts it, without checking the store's
+/// MAC. This is needed because the PKCS #12 library uses one password for the whole store, while Java allows a separate
+/// key password.
 fn read_archive(bytes: &[u8], passwords: [&str; 2]) -> Result<Pkcs12Archive, Error> {
     let mut store = Pfx { mac_data: None, ..Pfx::from_der(bytes)? };
     let parts = Vec::<Any>::from_der(store.auth_safe.content.decode_as::<OctetString>()?.as_bytes())?;

@@ -26,7 +26,7 @@ fn all_store_formats_yield_the_same_key() {
         let read = store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
         assert_eq!(read.keys.len(), 1, "{name}");
         assert_eq!(read.keys[0].chain, expected.keys[0].chain, "{name}");
-        // Java and openssl wrap the same key in different attributes.
+        // Compare only the last 64 bytes, because Java and openssl encode the same key with different attributes.
         let tail = |key: &[u8]| key[key.len() - 64..].to_vec();
         assert!(tail(&read.keys[0].key) == tail(&expected.keys[0].key), "{name} has a different key");
     }
@@ -41,7 +41,7 @@ fn trust_stores_contain_only_certificates() {
 }
 
 #[test]
-fn wrong_password_is_reported() {
+fn wrong_key_store_password_returns_an_error() {
     for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node.pem", "trust.p12", "trust.jks"] {
         let reason = store(name, "other!").expect_err("a wrong password should be rejected");
         assert!(reason.contains("the password is wrong"), "{name}: {reason}");

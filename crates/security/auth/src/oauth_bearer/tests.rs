@@ -62,10 +62,11 @@ fn valid_token_yields_its_principal() {
     assert_eq!(checked, Ok(BearerToken { principal: "alice".to_owned(), expires_at_ms: NOW_MS + 60_000 }));
 }
 
-/// S31: a token is accepted only if the provider signed it with a key of the matching type, it is within its validity
-/// period, and its audience matches.
+/// A token is accepted only if it is signed with a provider key of the matching type, is within its validity period,
+/// and has the expected audience (S31 in `docs/internals/attacks.md`).
+/// Covers attack S31 of `docs/internals/attacks.md`.
 #[test]
-fn s31_invalid_token_is_rejected() {
+fn bearer_token_with_invalid_signature_or_claims_is_rejected() {
     let provider = TestIdentityProvider::new();
     let with = |mut object: Value, name: &str, value: Value| {
         object[name] = value;
@@ -99,7 +100,7 @@ fn s31_invalid_token_is_rejected() {
 }
 
 #[test]
-fn key_set_keeps_only_signing_keys() {
+fn key_set_without_a_public_signing_key_is_rejected() {
     for invalid in ["", "{}", r#"{"keys":[]}"#, r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
         assert!(KeySet::parse(invalid.as_bytes()).is_err(), "{invalid}");
     }
@@ -108,7 +109,7 @@ fn key_set_keeps_only_signing_keys() {
 }
 
 #[test]
-fn client_message_may_have_extensions() {
+fn oauthbearer_client_message_with_sasl_extensions_is_parsed() {
     let message =
         parse_message(b"n,a=bob,\x01auth=Bearer a.b.c\x01traceId=1\x01\x01").expect("the message should parse");
     assert_eq!((message.authorization_id, message.token), ("bob", "a.b.c"));

@@ -86,7 +86,7 @@ fn every_mechanism_authenticates_a_valid_user() {
 
 /// Postgres clients leave the username in SCRAM messages empty.
 #[test]
-fn scram_accepts_username_from_the_enclosing_protocol() {
+fn scram_uses_username_sent_before_the_sasl_exchange() {
     let mechanism = Mechanism::Scram(ScramHash::Sha256);
     let login_as = |user: &str, known: &str| {
         run_exchange(SaslServer::scram_for_user(ScramHash::Sha256, user), mechanism, &password("", known, false))
@@ -100,9 +100,10 @@ fn scram_accepts_username_from_the_enclosing_protocol() {
     assert!(SaslServer::scram_for_user(ScramHash::Sha256, "alice").step(b"p=tls-exporter,,n=,r=mine", &Users).is_err());
 }
 
-/// S26: an attacker cannot learn whether a user exists.
+/// An attacker must not be able to learn whether a user exists (S26 in `docs/internals/attacks.md`).
+/// Covers attack S26 of `docs/internals/attacks.md`.
 #[test]
-fn s26_unknown_user_and_wrong_password_are_indistinguishable() {
+fn unknown_user_and_wrong_password_are_indistinguishable() {
     for mechanism in PASSWORD_MECHANISMS {
         let wrong_password =
             login(mechanism, &password("alice", "wrong", false)).expect_err("a wrong password should be rejected");
@@ -120,9 +121,11 @@ fn s26_unknown_user_and_wrong_password_are_indistinguishable() {
     assert_eq!(error, scram);
 }
 
-/// S27: knowing a password does not allow acting as another user.
+/// A client that knows one user's password must not be able to act as another user (S27 in
+/// `docs/internals/attacks.md`).
+/// Covers attack S27 of `docs/internals/attacks.md`.
 #[test]
-fn s27_different_authorization_id_is_rejected() {
+fn authorization_id_that_differs_from_authenticated_user_is_rejected() {
     for (mechanism, message) in [
         (Mechanism::Plain, &b"admin\0alice\0right"[..]),
         (Mechanism::Scram(ScramHash::Sha256), b"n,a=admin,n=alice,r=mine"),
@@ -144,7 +147,8 @@ fn invalid_bearer_token_fails_after_client_acknowledgment() {
     );
 }
 
-/// Without this hint, users would suspect their password.
+/// librdkafka before 2.6.1 sends a SCRAM nonce that the server rejects. The logged reason must say so, because users
+/// would otherwise assume that their password is wrong.
 #[test]
 fn old_librdkafka_is_identified_in_the_failure_reason() {
     let mut server = SaslServer::new(Mechanism::Scram(ScramHash::Sha256));
@@ -155,9 +159,10 @@ fn old_librdkafka_is_identified_in_the_failure_reason() {
     assert!(failure.message.ends_with("invalid credentials with SASL mechanism SCRAM-SHA-256"));
 }
 
-/// S30: malformed usernames and passwords.
+/// Messages with a malformed username or password must fail authentication (S30 in `docs/internals/attacks.md`).
+/// Covers attack S30 of `docs/internals/attacks.md`.
 #[test]
-fn s30_malformed_messages_are_rejected() {
+fn malformed_sasl_messages_are_rejected_by_every_mechanism() {
     let long = "u".repeat(1024 * 1024);
     for mechanism in Mechanism::ALL {
         for invalid in [&b""[..], b"\0", b"\0\0\0\0", b"\xff\xfe", b"n,,n=,r=x", long.as_bytes()] {

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 
 /// The example of RFC 7677, section 3.
 #[test]
-fn rfc_7677_example_exchange() {
+fn scram_messages_match_rfc_7677_example() {
     let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("the RFC's salt should be base64");
     let rounds = NonZeroU32::new(4096).expect("4096 should be nonzero");
     let credential = ScramCredential::from_password(ScramHash::Sha256, "pencil", salt, rounds);
@@ -43,7 +43,7 @@ fn run_exchange(hash: ScramHash, password: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn only_the_right_password_passes() {
+fn scram_exchange_succeeds_only_with_the_correct_password() {
     for hash in [ScramHash::Sha256, ScramHash::Sha512] {
         assert!(run_exchange(hash, "right").is_some());
         assert!(run_exchange(hash, "wrong").is_none());
@@ -51,9 +51,11 @@ fn only_the_right_password_passes() {
     }
 }
 
-/// S28: a captured proof is useless in another exchange, and a modified one is rejected.
+/// A captured client proof must be rejected in any other exchange, and so must a modified client-final message (S28 in
+/// `docs/internals/attacks.md`).
+/// Covers attack S28 of `docs/internals/attacks.md`.
 #[test]
-fn s28_proof_cannot_be_replayed_or_modified() {
+fn scram_proof_cannot_be_replayed_or_modified() {
     let rounds = NonZeroU32::new(4096).expect("4096 should be nonzero");
     let credential = ScramCredential::from_password(ScramHash::Sha256, "right", b"salt".to_vec(), rounds);
     let first = || ClientFirst::parse(b"n,,n=alice,r=mine").expect("the client-first message should parse");
@@ -71,9 +73,11 @@ fn s28_proof_cannot_be_replayed_or_modified() {
     assert!(challenge("one").verify_client_final(other_binding.as_bytes()).is_none());
 }
 
-/// S28: a server can neither make clients waste CPU time nor obtain a proof that is cheap to brute-force.
+/// The client rejects an iteration count that is too high, which would waste its CPU time, or too low, which would make
+/// its proof cheap to brute-force (S28 in `docs/internals/attacks.md`).
+/// Covers attack S28 of `docs/internals/attacks.md`.
 #[test]
-fn s28_iteration_count_is_bounded() {
+fn scram_client_rejects_iteration_count_outside_allowed_range() {
     for (rounds, is_fine) in [(1, false), (4095, false), (4096, true), (16384, true), (16385, false), (0, false)] {
         let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
         let response = client.respond(format!("r=mineone,s=c2FsdA==,i={rounds}").as_bytes());
@@ -90,9 +94,11 @@ fn client_rejects_server_with_wrong_signature() {
     assert!(client.respond(b"v=AAAA").is_err());
 }
 
-/// S29: an attacker cannot enumerate users.
+/// An unknown user always gets the same fake salt, so an attacker cannot find out which users exist by comparing salts
+/// (S29 in `docs/internals/attacks.md`).
+/// Covers attack S29 of `docs/internals/attacks.md`.
 #[test]
-fn s29_unknown_user_has_a_stable_salt() {
+fn unknown_user_always_gets_the_same_fake_salt() {
     let unknown_user = |user: &str| ScramCredential::for_unknown_user(ScramHash::Sha256, user, b"the node's own");
     assert_eq!(unknown_user("carol"), unknown_user("carol"));
     assert_ne!(unknown_user("carol").salt, unknown_user("dave").salt);

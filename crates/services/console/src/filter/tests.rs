@@ -109,7 +109,7 @@ fn syntax_error_reports_its_position() {
 }
 
 #[test]
-fn text_and_key_filters_match() {
+fn key_filter_requires_exact_match_and_text_filter_a_substring() {
     let none = Headers::new;
     let record = DecodedRecord {
         partition: 0,

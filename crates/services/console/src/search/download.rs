@@ -48,7 +48,7 @@ pub(crate) async fn download(service: &Rc<Service>, ctx: Rc<UserContext>, topic:
         }
     });
     let response = Response { status: 200, content_type: Some(content_type.to_owned()), body };
-    // Topic names contain only letters, digits, periods, hyphens and underscores.
+    // Keep only the characters that are valid in topic names, so that the file name is safe to use in a header.
     let safe: String = topic.chars().filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c)).collect();
     let disposition = format!("attachment; filename=\"{safe}.{ending}\"");
     Ok(ResponseWithHeaders { response, headers: vec![("content-disposition", disposition)] })

@@ -5,7 +5,8 @@ use super::{Body, Field, Kind, MAX_DEPTH, Name, NamedType, Node, Schema};
 use crate::difference::{Difference, ReaderWriterLabels};
 use std::collections::BTreeMap;
 
-/// Maximum number of reported incompatibilities. Those of a widely used type would otherwise be repeated for every use.
+/// Maximum number of reported incompatibilities. Without a limit, a type that is used in many places would have its
+/// incompatibilities repeated for every use.
 const MAX_DIFFERENCES: usize = 50;
 
 pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, labels: ReaderWriterLabels) -> Vec<Difference> {
@@ -18,8 +19,8 @@ struct Check<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
     labels: ReaderWriterLabels,
-    /// Results for the pairs of named types compared so far. A pair in progress counts as compatible, so that recursive
-    /// types terminate.
+    /// Cached results for the pairs of named types compared so far. A pair that is still being compared counts as
+    /// compatible, so that the comparison of recursive types terminates.
     cache: BTreeMap<(usize, usize), Vec<Difference>>,
     /// The current nesting depth of named types.
     depth: usize,
@@ -65,7 +66,8 @@ impl Check<'_> {
 
     fn check_named(&mut self, reader: usize, writer: usize, path: &str) {
         if let Some(known) = self.cache.get(&(reader, writer)) {
-            // Add at least one, or an incompatible type would appear compatible.
+            // Report at least one cached difference even if the limit has been reached. Otherwise the caller would
+            // treat this incompatible type as compatible.
             let capacity = MAX_DIFFERENCES.saturating_sub(self.differences.len()).max(1);
             self.differences.extend(known.iter().take(capacity).cloned());
             return;

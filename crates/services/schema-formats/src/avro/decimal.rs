@@ -2,7 +2,8 @@
 
 use crate::parsing::Invalid;
 
-/// Maximum size of a decimal, which allows 308 digits. Longer ones are unrealistic and slow to format.
+/// Maximum encoded size of a decimal in bytes, enough for 308 digits. Longer decimals do not occur in practice and are
+/// slow to format.
 const BYTES_MAX: usize = 128;
 /// The number of digits that fit in `BYTES_MAX` bytes.
 const MAX_DIGITS: usize = 308;
@@ -73,7 +74,7 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
     let after_point = fraction.len() as i64 - i64::from(exponent);
     let missing = scale as i64 - after_point;
     for _ in missing..0 {
-        // Only zeros may be dropped, or the value would change.
+        // When reducing the scale, only trailing zeros may be dropped. Dropping any other digit would change the value.
         if !matches!(digits.pop(), None | Some(b'0')) {
             return Err(Invalid(format!("{text} has more than {scale} digits after the decimal point")));
         }

@@ -6,8 +6,8 @@
 use super::{Body, Kind, MAX_DEPTH, Node, Schema, Value};
 use crate::parsing::Invalid;
 
-/// Maximum number of values beyond the input's length in bytes. Without it, a tiny input could declare any number of
-/// zero-size items, such as nulls.
+/// A decoder reads at most one value per input byte, plus this many. Without the limit, a tiny input could declare any
+/// number of items that take zero bytes, such as nulls.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;
 
 pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, Invalid> {

@@ -6,7 +6,8 @@ use super::{Body, JsonForm, Kind, MAX_DEPTH, Node, Schema};
 use crate::parsing::Invalid;
 use serde_json::Value as Json;
 
-/// Maximum number of values to try. Recursive defaults and unions of similar types could otherwise take forever.
+/// Maximum number of values that the encoder tries to encode for one input. Without a limit, recursive defaults or
+/// unions of similar types could make encoding run indefinitely.
 const VALUES_MAX: usize = 10_000_000;
 
 pub(super) fn encode(schema: &Schema, json: &Json, form: JsonForm) -> Result<Vec<u8>, Invalid> {
@@ -139,7 +140,8 @@ impl Encoder<'_> {
             if self.value(&branches[index], inner, depth + 1).is_ok() {
                 return Ok(());
             }
-            // The object may instead be a map or record with a field of this name.
+            // The object is not a valid tagged union value, but it may be a map or record whose only key happens to
+            // equal a branch name. Discard the partial output and try it as a bare value.
             self.out.truncate(start);
         }
         let mut reasons = Vec::new();

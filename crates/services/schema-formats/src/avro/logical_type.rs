@@ -1,5 +1,5 @@
-//! Logical types: times, dates, decimals and UUIDs. The underlying number or bytes are meaningless without the unit or
-//! scale.
+//! Avro logical types: times, dates, decimals and UUIDs. A logical type says how to interpret the underlying number or
+//! bytes, for example with which time unit or decimal scale.
 
 use super::{Body, Kind, Node, Schema, Value, decimal};
 use crate::parsing::Invalid;
@@ -12,7 +12,8 @@ use serde_json::Value as Json;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LogicalType {
     Plain,
-    /// Time since the Unix epoch or since midnight, in units of which `units_per_second` make one second.
+    /// A time since the Unix epoch or since midnight. `units_per_second` gives the resolution, such as 1,000 for
+    /// milliseconds.
     Time {
         units_per_second: i64,
         kind: TimeKind,
@@ -74,7 +75,8 @@ impl LogicalType {
         }
     }
 
-    /// Converts a time or number to the unit or scale of `to`. If either type is plain, the value is unchanged.
+    /// Converts a time or decimal value to the unit or scale of `to`. Returns the value unchanged if either side has no
+    /// logical type.
     pub(super) fn convert(self, value: Value, to: LogicalType) -> Result<Value, Invalid> {
         match (self, to, value) {
             (from, to, value) if from == to => Ok(value),
@@ -167,7 +169,8 @@ impl LogicalType {
                 bytes_to_json(number.ok_or_else(|| no("UUID"))?.to_be_bytes().to_vec())
             }
             (LogicalType::Date, Json::String(text)) => {
-                // A date with a time would also parse, silently dropping the time.
+                // Reject text that includes a time of day, because the date parser would accept it and silently drop
+                // the time.
                 let date = text.parse().ok().filter(|_| !text.contains(':'));
                 let date: Date = date.ok_or_else(|| no("date, such as 2026-01-31"))?;
                 Json::from((date - EPOCH.date()).get_days())
@@ -199,7 +202,8 @@ fn epoch_nanos(at: DateTime) -> i128 {
     at.duration_since(EPOCH).as_nanos()
 }
 
-/// Parses a time with a UTC offset. `Timestamp` rejects the last days of 9999, which are often used to mean "never".
+/// Parses a date and time with a UTC offset. Does not use `Timestamp`, because that type rejects the last days of the
+/// year 9999, which are often used to mean "never".
 fn parse_instant(text: &str) -> Option<i128> {
     let pieces = Pieces::parse(text).ok()?;
     let offset = pieces.to_numeric_offset()?;

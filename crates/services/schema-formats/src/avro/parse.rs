@@ -36,7 +36,8 @@ fn json(text: &str) -> Result<Json, Invalid> {
 
 #[derive(Default)]
 struct Parser {
-    /// The named types. An entry is `None` while its fields are parsed, since they may already refer to it.
+    /// The named types. An entry is reserved as `None` while the type's fields are being parsed, so that the fields can
+    /// refer to the type recursively.
     names: Vec<Option<NamedType>>,
     index_by_name: BTreeMap<String, usize>,
 }

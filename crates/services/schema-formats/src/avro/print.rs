@@ -60,7 +60,8 @@ impl Printer<'_> {
     fn write_named(&mut self, index: usize, space: Option<&str>) {
         let schema = self.schema;
         let named = &schema.names[index];
-        // References can nest types deeper than a single schema text could.
+        // Print only the name if the type was printed before or is nested too deeply. The depth check is needed because
+        // inlining referenced schemas can exceed the depth that the parser allows in one schema.
         if self.depth > MAX_DEPTH || std::mem::replace(&mut self.printed[index], true) {
             self.write_string(&name_in_namespace(&named.name, space));
             return;

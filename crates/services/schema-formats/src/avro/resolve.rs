@@ -68,8 +68,8 @@ impl Resolver<'_> {
         })
     }
 
-    /// Resolves to the branch with the same type and full name, or else one that matches by name or alias, or else the
-    /// first that can read the value.
+    /// Resolves a value to one branch of the reader's union. Prefers a branch with the same type and full name, then a
+    /// branch that matches by unqualified name or alias, and then the first branch that can read the value.
     fn resolve_union_branch(&self, branches: &[Node], writer: &Node, value: Value) -> Result<Value, Invalid> {
         let name = writer.name(self.writer);
         let is_match = |branch: &Node| match (&branch.kind, &writer.kind) {
@@ -146,8 +146,8 @@ impl Resolver<'_> {
     }
 }
 
-/// Returns the writer field that each reader field is read from. An alias claims the field with the old name, unless a
-/// field with the new name was also written.
+/// Returns, for each reader field, the index of the writer field that it is read from. A reader field is matched by its
+/// own name if the writer has a field with that name, and by its aliases otherwise.
 fn match_writer_fields(fields: &[Field], written: &[Field]) -> Result<Vec<Option<usize>>, Invalid> {
     let index_of = |name: &String| written.iter().position(|field| field.name == *name);
     let mut sources: Vec<Option<usize>> = fields

@@ -84,7 +84,8 @@ fn schemas_are_printed_as_in_the_java_library() {
     }
 }
 
-/// Deliberate differences: a value that fits several branches uses the first, and an out-of-range number is rejected.
+/// Encoding deliberately differs from the Java library in two ways: a value that fits several union branches uses the
+/// first branch, and an out-of-range number is rejected.
 #[test]
 fn values_are_encoded_as_in_the_java_library() {
     let otherwise = [
@@ -101,7 +102,7 @@ fn values_are_encoded_as_in_the_java_library() {
         ("bytes given a string", "02e9"),
         ("string given bytes", "046162"),
         ("[string,bytes] bytes", "00046162"),
-        // Nothing is truncated, and strings are left unchanged.
+        // A value that does not fit is rejected instead of truncated, and a UUID string is written exactly as given.
         ("long from 5.7", "error"),
         ("fixed(2) given 3 bytes", "error"),
         ("uuid as string", "4831323365343536372d453839422d313264332d613435362d343236363134313734303030"),
@@ -120,7 +121,7 @@ fn values_are_encoded_as_in_the_java_library() {
     assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
-/// The displayed form must encode back to the same bytes.
+/// The human-readable JSON form of a logical type must encode back to the original bytes.
 #[test]
 fn logical_types_round_trip_in_human_readable_form() {
     let logical = |kind: &str, name: &str| json!({"type": kind, "logicalType": name});
@@ -149,7 +150,7 @@ fn logical_types_round_trip_in_human_readable_form() {
 }
 
 #[test]
-fn decimals_are_rescaled_or_rejected() {
+fn decimal_is_converted_to_reader_scale_unless_digits_would_be_lost() {
     let decimal =
         |scale: u32| schema(&json!({"type": "bytes", "logicalType": "decimal", "precision": 20, "scale": scale}));
     let read = |bytes: &[u8], from, to| decimal(to).resolve(&decimal(from), Value::Bytes(bytes.to_vec()));
@@ -160,7 +161,7 @@ fn decimals_are_rescaled_or_rejected() {
 }
 
 #[test]
-fn malicious_input_is_rejected_before_allocating() {
+fn avro_decoder_rejects_excessive_nesting_and_invalid_lengths() {
     let list = schema(&json!({"type": "record", "name": "L", "fields": [{"name": "next", "type": ["null", "L"]}]}));
     assert!(list.decode(&[2; 100_000]).is_err(), "a value nested 100,000 levels deep should be rejected");
     let nulls = schema(&json!({"type": "array", "items": "null"}));

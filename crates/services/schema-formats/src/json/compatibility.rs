@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 
 /// Maximum comparison depth. References allow a small schema to nest very deeply.
 const MAX_DEPTH: usize = 150;
-/// Maximum number of comparisons. The subschemas of combinations are compared pairwise.
+/// Maximum number of subschema comparisons. The limit is needed because the subschemas of `anyOf`, `oneOf` and `allOf`
+/// are compared pairwise.
 const MAX_COMPARISONS: usize = 1_000_000;
 const MAX_DIFFERENCES: usize = 50;
 
@@ -34,8 +35,8 @@ struct Check<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
     roles: ReaderWriterLabels,
-    /// Results for the schema pairs compared so far, keyed by address. A pair in progress counts as compatible, so that
-    /// recursive schemas terminate.
+    /// Cached results for the schema pairs compared so far, keyed by their memory addresses. A pair that is still being
+    /// compared counts as compatible, so that the comparison of recursive schemas terminates.
     result_cache: BTreeMap<(usize, usize), Vec<Difference>>,
     depth: usize,
     comparisons_left: usize,
@@ -118,7 +119,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Compares a single writer type with a reader combination.
+    /// Checks a reader schema that uses `anyOf`, `oneOf` or `allOf` against a writer schema that has a single type.
     fn compare_combined_reader(
         &mut self,
         combination: Combination,
@@ -141,7 +142,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Compares a writer combination with a single reader type.
+    /// Checks a reader schema that has a single type against a writer schema that uses `anyOf`, `oneOf` or `allOf`.
     fn compare_combined_writer(
         &mut self,
         new: &Shape<'a>,
@@ -198,8 +199,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Returns the size of a maximum matching between new and old subschemas in which each new one can read its old
-    /// one. Uses augmenting paths.
+    /// Pairs each new subschema with a different old subschema that it can read, and returns the largest possible
+    /// number of pairs. This is a maximum bipartite matching, computed with augmenting paths.
     fn max_matching(&mut self, new: &[CombinationPart<'a>], old: &[CombinationPart<'a>]) -> usize {
         let before = self.incompatibilities.len();
         let mut fits = vec![Vec::new(); old.len()];

@@ -1,4 +1,5 @@
-//! Reduces a subschema to the shape in which it is compared: a single type, a list of values, or a combination.
+//! Reduces a JSON subschema to the form used in compatibility checks: a single type, a list of values, or a combination
+//! (`anyOf`, `oneOf` or `allOf`).
 
 use super::Schema;
 use crate::parsing::Invalid;
@@ -174,7 +175,8 @@ impl Schema {
             .ok_or_else(|| Invalid(format!("cannot resolve $ref: {reference} does not exist")))
     }
 
-    /// Finds a document by suffix. A `$ref` that was resolved against `$id` ends with the reference's name.
+    /// Finds a document by matching its name against the end of a `$ref`. A suffix match is needed because resolving a
+    /// `$ref` against `$id` adds a base URI in front of the name.
     fn find_document_by_suffix(&self, name: &str) -> Option<usize> {
         let is_match = |document: &super::Document| {
             !document.name.is_empty() && name.ends_with(&format!("/{}", document.name.trim_start_matches('/')))

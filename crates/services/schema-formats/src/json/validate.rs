@@ -1,8 +1,10 @@
 //! Validates a value against a JSON Schema.
 //!
-//! Users supply both schemas and values, so validation needs a limit on its work. The `jsonschema` crate (0.68) has
-//! none: one small request could occupy a service's thread for hours. Like most validators, this one does not check
-//! `format`. An unsupported keyword is an error, so that no value passes unchecked.
+//! This is a custom validator because users supply both schemas and values, so the work per validation must be limited.
+//! The `jsonschema` crate (0.68) has no such limit, and one small request could occupy a service's thread for hours.
+//!
+//! Like most validators, this module does not check `format`. Any other unsupported keyword is an error, so that no
+//! value passes unchecked.
 
 use super::Schema;
 use super::shape::Subschema;
@@ -10,7 +12,8 @@ use serde_json::{Map, Value as Json};
 
 /// Maximum nesting depth of schemas and values.
 const MAX_DEPTH: usize = 150;
-/// Maximum number of validation steps. Every branch of a combination is tried in turn.
+/// Maximum number of validation steps. The limit is needed because every branch of `anyOf`, `oneOf` and `allOf` is
+/// tried in turn.
 const MAX_STEPS: usize = 1_000_000;
 const UNSUPPORTED_KEYWORDS: [&str; 4] = ["unevaluatedProperties", "unevaluatedItems", "$dynamicRef", "$recursiveRef"];
 

@@ -94,7 +94,8 @@ impl Check {
         }
     }
 
-    /// Checks a oneof. Fields that could be set together cannot move into one oneof, where only the last is read.
+    /// Checks a oneof of the reader schema. Moving several existing fields into one oneof is incompatible, because the
+    /// writer could set them all and the reader would keep only the last.
     fn check_oneof(&mut self, oneof: &OneofDescriptor, writer: &MessageDescriptor, path: &str) {
         let is_old = writer.oneofs().any(|other| other.name() == oneof.name());
         let old: Vec<FieldDescriptor> = oneof.fields().filter_map(|field| writer.get_field(field.number())).collect();
@@ -139,7 +140,8 @@ impl Check {
             (Cardinality::Required, _) => true,
             (_, Cardinality::Required) => is_number,
             (Cardinality::Optional, Cardinality::Repeated) => is_number && !new.is_map(),
-            // Proto3 reads a single number into a repeated field.
+            // Changing a numeric field from singular to repeated is incompatible only in proto2. In proto3, a single
+            // number can be read into a repeated field.
             (Cardinality::Repeated, Cardinality::Optional) => is_number && old.parent_file().syntax() == Syntax::Proto2,
             _ => false,
         };

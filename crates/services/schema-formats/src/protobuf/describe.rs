@@ -4,9 +4,11 @@ use super::print::{is_in_oneof, is_map_entry, names};
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 
-/// Returns the descriptor byte for byte as Confluent Schema Registry does. Unlike a compiler's output, oneof fields
-/// come first, only they have the `optional` label, and types keep the names used in the text. Options come from
+/// Returns the file descriptor, byte for byte as Confluent Schema Registry returns it. Options are taken from
 /// `resolved`.
+///
+/// It differs from a Protobuf compiler's output in three ways: oneof fields come first, only oneof fields have the
+/// `optional` label, and type names are spelled as in the schema text.
 pub(super) fn described(file: &FileDescriptorProto, resolved: &FileDescriptorProto) -> FileDescriptorProto {
     let messages = file.message_type.iter().zip(&resolved.message_type);
     FileDescriptorProto {

@@ -56,7 +56,7 @@ fn format_imports(file: &FileDescriptorProto) -> String {
     };
     let mut lines: Vec<(&str, &String)> =
         file.dependency.iter().enumerate().map(|(index, path)| (kind(index), path)).collect();
-    // Plain imports come first.
+    // Imports without a `public` or `weak` modifier come first.
     lines.sort_by_key(|(kind, _)| *kind);
     lines.iter().map(|(kind, path)| format!("import {kind}\"{path}\";\n")).collect()
 }

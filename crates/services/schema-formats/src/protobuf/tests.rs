@@ -15,7 +15,7 @@ fn nested_messages_are_printed_as_in_confluent_registry() {
 }
 
 #[test]
-fn printing_is_idempotent() {
+fn printed_protobuf_schema_is_unchanged_when_parsed_and_printed_again() {
     let source = r#"// Of the fleet.
         syntax = "proto2"; package a.b; import "google/protobuf/timestamp.proto"; option java_package = "x";
         // A ride.
@@ -44,7 +44,7 @@ fn printing_is_idempotent() {
 }
 
 #[test]
-fn messages_round_trip_through_json_by_index() {
+fn protobuf_message_selected_by_indexes_round_trips_through_json() {
     let schema = Schema::parse(TWO_MESSAGE_SCHEMA, &[]).expect("the schema should parse");
     assert_eq!(schema.indexes("B.D"), Some(vec![1, 1]));
     assert_eq!(schema.indexes("E"), None);

@@ -19,8 +19,8 @@ pub struct NewAssociation {
     pub id: String,
     /// The resource type, `topic`.
     pub resource_type: String,
-    /// Each subject with its association type (`key` or `value`) and lifecycle: `STRONG` if it lives as long as the
-    /// topic, or `WEAK`.
+    /// The subjects to associate, each with its association type (`key` or `value`) and its lifecycle. The lifecycle is
+    /// `STRONG` if the subject lives as long as the topic, and `WEAK` otherwise.
     pub subjects: Vec<(String, String, String)>,
 }
 

@@ -96,7 +96,8 @@ impl State {
         })
     }
 
-    /// Returns the newest incompatible version among those that the subject's compatibility level covers.
+    /// Checks a schema against the versions that the subject's compatibility level covers, and returns the conflict
+    /// with the newest incompatible version, if any.
     pub(super) fn first_conflict(
         &self,
         subject: &str,

@@ -65,8 +65,8 @@ impl State {
             (_, None, true) => {
                 all.iter().try_for_each(|version| self.check_referrers(version, true))?;
                 let key = |version: &&Arc<Version>| Key::Schema { subject: name.clone(), version: version.version };
-                // Delete the highest version first, so that after a partial write the registry still knows which
-                // numbers are taken.
+                // Delete versions from highest to lowest. If only some of the tombstones are written, the registry then
+                // still knows which version numbers are taken.
                 let records = all.iter().rev().map(|version| key(version).tombstone()).collect();
                 Ok(ChangePlan { records, response: version_numbers(&all) })
             }
@@ -92,8 +92,8 @@ impl State {
         }
     }
 
-    /// Rejects the deletion of a referenced schema. Soft-deleted referrers must stay readable, so they block a
-    /// permanent delete.
+    /// Rejects the deletion of a schema that another schema references. A soft-deleted schema must stay readable, so
+    /// its references also block a permanent delete.
     fn check_referrers(&self, version: &Version, permanent: bool) -> Result<(), RegistryError> {
         if self.referrers(version, permanent).is_empty() {
             return Ok(());

@@ -1,4 +1,5 @@
-//! REST API errors. Clients match on the code, and some on the message, so both are the same as Confluent's.
+//! REST API errors. Error codes and messages are the same as in Confluent Schema Registry, because clients match on the
+//! code and some also match on the message.
 
 use super::subject;
 

@@ -53,7 +53,8 @@ impl Metadata {
         Json::Object(json)
     }
 
-    /// Merges `overrides` into this metadata. Its entries take precedence.
+    /// Merges `overrides` into this metadata. If both have an entry with the same name, the entry from `overrides` is
+    /// used.
     #[must_use]
     pub fn merged(mut self, overrides: Option<&Metadata>) -> Metadata {
         if let Some(overrides) = overrides {

@@ -1,5 +1,5 @@
-//! Records of the `_schemas` topic, in Confluent Schema Registry's format. Compaction compares key bytes, so each key
-//! type has exactly one serialization.
+//! Records of the `_schemas` topic, in Confluent Schema Registry's format. Each key must always serialize to the same
+//! bytes, because log compaction compares keys byte by byte.
 
 use super::associations::AssociationKey;
 use super::state::Version;

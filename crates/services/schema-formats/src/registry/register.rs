@@ -106,7 +106,8 @@ impl State {
         self.versions(name).rev().filter(is_match).find(|version| version.text == target.text)
     }
 
-    /// Returns the newest equivalent version with different text: one written by another registry, or a normalized one.
+    /// Returns the newest version that is equivalent to `target` but may be stored with different text, for example
+    /// because it was normalized or was written by another registry implementation.
     fn find_equivalent(&self, name: &str, target: &CanonicalSchema, deleted_too: bool) -> Option<&Arc<Version>> {
         let normalized = target.schema.normalized_text();
         let is_equivalent = |version: &&Arc<Version>| {
@@ -173,7 +174,8 @@ impl State {
         Err(RegistryError::new(40901, format!("{message} \"{name}\", details: [{reasons}]")))
     }
 
-    /// Returns the records for a new version. An identical soft-deleted version is deleted permanently.
+    /// Returns the records that add a new version. If an identical version is soft-deleted, the records also delete
+    /// that version permanently.
     fn add(
         &self,
         name: &str,

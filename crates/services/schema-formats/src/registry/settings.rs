@@ -8,8 +8,8 @@ use super::{ChangePlan, RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
 
-/// The stored configs, in serialization order. Rule configs are not stored, because storing a rule without enforcing it
-/// would mislead the user.
+/// The names of the configs that the registry stores, in serialization order. Configs for Confluent's data contract
+/// rules are left out, because this registry does not enforce rules and storing them would suggest that it does.
 const NAMES: [&str; 6] =
     ["alias", "normalize", "compatibilityLevel", "compatibilityGroup", "defaultMetadata", "overrideMetadata"];
 const LEVEL: &str = "compatibilityLevel";
@@ -113,7 +113,8 @@ impl State {
             .unwrap_or(false)
     }
 
-    /// Merges a schema's metadata: the defaults, then its own, then the overrides.
+    /// Returns the metadata to store for a schema. Starts from the subject's default metadata, merges in the schema's
+    /// own metadata, and then applies the subject's override metadata.
     pub(super) fn merged_metadata(&self, subject: &str, specific: Option<&Metadata>) -> Option<Metadata> {
         let metadata_config = |name: &str| {
             self.effective_config(Some(subject), |config| config.0.get(name).and_then(Metadata::from_json))
@@ -224,7 +225,8 @@ impl State {
             if self.subjects.keys().any(|subject| in_scope(subject) && self.live_versions(subject).next().is_some()) {
                 return Err(RegistryError::new(42205, "Cannot import since found existing subjects"));
             }
-            // Soft-deleted versions would conflict with the imported version numbers.
+            // Clear the subject's soft-deleted versions, because their version numbers could conflict with those of the
+            // imported versions.
             if let Some(subject) = name {
                 let key = Key::ClearSubject { subject: subject.to_owned() };
                 records.push(key.settings_record(name, Map::new()));

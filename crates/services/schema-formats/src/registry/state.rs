@@ -1,7 +1,7 @@
-//! The registry state, and how each record of the topic changes it.
+//! The schema registry state, and how each record of the `_schemas` topic changes it.
 //!
-//! Cloning is cheap, so a reader keeps the state that it started with. Records are untrusted: a malformed one is
-//! skipped, as in Confluent Schema Registry.
+//! The state is cheap to clone, so a reader can keep a consistent copy while later records are applied. Records are
+//! untrusted input, and a malformed record is skipped, as in Confluent Schema Registry.
 
 use super::associations::{Association, AssociationKey};
 use super::guid::Guid;
@@ -110,7 +110,8 @@ pub struct State {
     pub(super) subjects: OrdMap<Arc<str>, OrdMap<i32, Arc<Version>>>,
     /// The versions that use each ID, keyed by context and ID.
     pub(super) ids: OrdMap<(Arc<str>, i32), OrdSet<SubjectVersion>>,
-    /// The IDs of each schema GUID, by context. The last one is reused for the next identical schema.
+    /// The schema IDs assigned to each GUID, keyed by context and GUID. When an identical schema is registered again,
+    /// it gets the last ID in the list.
     ids_by_guid: OrdMap<(Arc<str>, Guid), Vec<i32>>,
     /// The highest ID seen in each context. IDs are never reassigned.
     pub(super) max_ids: OrdMap<Arc<str>, i32>,
@@ -165,7 +166,8 @@ impl State {
         }
     }
 
-    /// Reserves the ID in a record that was written but never committed, so that no other schema gets it.
+    /// Reserves the schema ID found in a `_schemas` record whose transaction was never committed, so that the ID is not
+    /// assigned to another schema.
     pub fn reserve_id(&mut self, key: &[u8], value: &[u8]) {
         let Some(Key::Schema { subject, .. }) = Key::parse(key) else { return };
         let value: Option<Json> = serde_json::from_slice(value).ok();
@@ -180,7 +182,8 @@ impl State {
         let context: Arc<str> = Arc::from(subject::context_of(&version.subject));
         let version_key = (Arc::from(&*version.subject), version.version);
         let used = self.ids.get(&(Arc::clone(&context), version.id));
-        // Two schemas with one ID would make existing data unreadable, so keep the first.
+        // If the ID already belongs to a different schema, keep the earlier schema. Replacing it would make existing
+        // data with that ID unreadable.
         let id_in_use = used.is_some_and(|version_keys| {
             version_keys.iter().any(|used| {
                 *used != version_key && self.version_at(used).is_some_and(|other| other.guid != version.guid)

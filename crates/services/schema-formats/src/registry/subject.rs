@@ -12,8 +12,8 @@ pub fn context_of(subject: &str) -> &str {
     split(subject).0
 }
 
-/// Returns the topic that a subject describes: its name without `-key` or `-value`. Other subjects, such as those of
-/// imported files, are authorized as a topic with the same name.
+/// Returns the topic that a subject describes, which is the subject name without `-key` or `-value`. A subject without
+/// either suffix, such as that of an imported file, is authorized as if it were a topic of the same name.
 #[must_use]
 pub fn topic_of(subject: &str) -> &str {
     let name = split(subject).1;
@@ -66,14 +66,14 @@ mod tests {
     use super::{canonical_name, qualify, split, topic_of};
 
     #[test]
-    fn subject_maps_to_its_topic() {
+    fn topic_name_is_subject_without_context_and_key_or_value_suffix() {
         assert_eq!(topic_of("orders-value"), "orders");
         assert_eq!(topic_of(":.team:orders-key"), "orders");
         assert_eq!(topic_of("common.proto"), "common.proto");
     }
 
     #[test]
-    fn context_name_starts_with_a_dot() {
+    fn subject_prefix_is_a_context_only_if_it_starts_with_a_dot() {
         assert_eq!(split(":.team:orders"), (".team", "orders"));
         assert_eq!(split(":team:orders"), (".", ":team:orders"));
         assert_eq!(split("orders"), (".", "orders"));

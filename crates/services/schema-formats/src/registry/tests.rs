@@ -1,4 +1,4 @@
-//! Replays two hundred checks that were recorded against Confluent Schema Registry 8.5.
+//! Replays two hundred test cases whose expected results were recorded from Confluent Schema Registry 8.5.
 
 use super::{Change, NewSchema, Reference, State};
 use crate::avro::JsonForm;
@@ -37,7 +37,8 @@ fn set_level(state: &mut State, subject: &str, level: &str) {
     assert!(try_apply(state, &Change::SetConfig { subject: Some(subject.to_owned()), config }));
 }
 
-/// Registers the files that the matrix imports, each in two versions; the second changes a type.
+/// Registers the schemas that the cases in `testdata/matrix.jsonl` import. Each gets two versions, and the second
+/// version changes a type.
 fn state_with_imports() -> State {
     let mut state = State::default();
     let avro = |kind: &str| json!({"type": "record", "name": "C", "fields": [{"name": "x", "type": kind}]}).to_string();
@@ -55,8 +56,9 @@ fn state_with_imports() -> State {
     state
 }
 
-/// Uses records written by six client families. As in Confluent's clients, some are unreadable: those without Protobuf
-/// message indexes, and those that use Apicurio-specific schema identifiers.
+/// Decodes records written by six families of client libraries. Two kinds of records are expected to be unreadable, as
+/// they are for Confluent's clients: records without Protobuf message indexes, and records with Apicurio-specific
+/// schema identifiers.
 #[test]
 fn records_from_all_clients_decode_with_their_schema() {
     let from_hex = |hex: &Json| -> Vec<u8> {
@@ -71,7 +73,8 @@ fn records_from_all_clients_decode_with_their_schema() {
         );
         assert!(register(&mut state, "rides-value", kind, text, &Json::Null));
         let (mut value, mut header) = (from_hex(&row["value"]), from_hex(&row["header"]));
-        // The original registries assigned different IDs, and stored different attributes for some schemas.
+        // Replace the record's schema GUID or ID with the one that this registry assigned. The registries used for the
+        // recording assigned different IDs, and stored different attributes for some schemas.
         if let Some(guid) = header.get_mut(1..17) {
             let version = state.schema_by_id(1, None).expect("the schema should be registered");
             guid.copy_from_slice(&version.guid.0.to_be_bytes());

@@ -61,7 +61,8 @@ impl ListFilter {
     }
 }
 
-/// Serializes a version for a response. The most common request, lookup by ID, is serialized directly to text.
+/// A schema version in the form used in responses. It can be serialized directly to text, which is done for the most
+/// common request, lookup by ID.
 struct VersionResponse<'a> {
     version: &'a Version,
     text: &'a str,
@@ -232,8 +233,10 @@ impl State {
         })
     }
 
-    /// Returns the schema with an ID. The subject `name` selects the context, and its version is preferred if it uses
-    /// the ID. An unqualified subject is also looked up in the other contexts.
+    /// Returns the schema with the given ID.
+    ///
+    /// If a subject `name` is given, the ID is looked up in that subject's context, and a version of that subject is
+    /// preferred. If `name` has no context prefix, subjects with that name in other contexts are also searched.
     ///
     /// # Errors
     /// Returns an error if there is no such schema.

@@ -48,7 +48,8 @@ impl RequiredPermission {
     /// Returns the permissions for an operation on the subject that `name` resolves to.
     #[must_use]
     pub fn on_subject(state: &State, operation: Operation, name: &str) -> Vec<RequiredPermission> {
-        // Tagging and deleting a version follow the alias of an alias.
+        // The subject that an alias points to can itself be an alias. Requests that tag or delete a version follow both
+        // aliases, so require the permission on both targets.
         let target = state.resolve_alias(name);
         let subjects = BTreeSet::from([state.resolve_alias(&target), target]);
         subjects.iter().map(|subject| RequiredPermission::on_subject_topic(operation, subject)).collect()
@@ -91,8 +92,8 @@ struct AuthorizationTarget<'a> {
     context: Option<&'a str>,
 }
 
-/// Calls `needed` with the path below the context. A request for an unknown endpoint needs no permission, because it
-/// only gets an error.
+/// Strips any `/contexts/{context}` prefix from the path and calls `needed` with the remainder. A request for an
+/// unknown endpoint needs no permission, because its only result is an error.
 fn route(
     state: &State,
     request: &Request<'_>,
@@ -140,7 +141,8 @@ impl AuthorizationTarget<'_> {
             ("GET", _) => Vec::new(),
             _ => vec![RequiredPermission::cluster_admin()],
         };
-        // A resolved schema contains the schemas that it references.
+        // With `format=resolved`, the response includes the referenced schemas, so the user needs permission to read
+        // those too.
         if self.request.query("format") == Some("resolved") {
             let subjects =
                 self.returned_versions(path).into_iter().flat_map(|version| state.referenced_subjects(version));
@@ -186,7 +188,8 @@ impl AuthorizationTarget<'_> {
             }
             ("POST", ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
                 let schema = NewSchema::from_json(&body).unwrap_or_default();
-                // An import chooses its ID, and all subjects of a context share the IDs.
+                // Importing a schema with an explicit ID requires ALTER on the cluster, because all subjects in a
+                // context share one ID space.
                 let mode = state.mode(Some(&state.resolve_alias(&self.qualify(subject))));
                 let mut needed = admin_if(schema.id.is_some() && mode == Mode::Import);
                 let referenced: BTreeSet<&str> = schema.references.iter().map(|one| one.subject.as_str()).collect();
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn path_is_authorized_as_its_topic() {
+    fn request_path_requires_permission_on_the_topic_of_its_subject() {
         let state = populated_state();
         let guid = format!("GET /schemas/guids/{}", state.schema_by_id(1, None).expect("registered").guid);
         for (line, expected) in [
@@ -265,7 +268,7 @@ mod tests {
             ("GET /schemas/ids/1/versions?subject=copies-value", "DESCRIBE copies|rides"),
             (&guid, "DESCRIBE copies|rides"),
             ("GET /schemas/ids/77", ""),
-            // Each context has its own IDs.
+            // Each context has its own schema IDs, so ID 1 in `.team` is a different schema.
             ("GET /contexts/.team/schemas/ids/1", "DESCRIBE own"),
             ("GET /schemas/ids/1?subject=:.team:own-value", "DESCRIBE own"),
             ("GET /schemas/ids/1?subject=own-value", "DESCRIBE own"),

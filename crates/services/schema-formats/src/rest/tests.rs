@@ -101,7 +101,7 @@ fn metadata_contexts_and_associations_match_confluent_registry() {
     replay_session(include_str!("../../testdata/story-2.jsonl"), include_str!("../../testdata/topic-2.jsonl"));
 }
 
-/// An endpoint that is documented but not routed would respond like an unknown path.
+/// Checks that no documented endpoint returns the response for an unknown path, which would mean that it has no route.
 #[test]
 fn every_documented_endpoint_is_served() {
     for (method, path) in super::api::ENDPOINTS.iter().map(crate::openapi::Endpoint::method_and_path) {

@@ -61,7 +61,8 @@ struct Writer {
     topic: Rc<Topic>,
     /// The transactional producer, kept until another registry fences it.
     producer: Option<Producer>,
-    /// The last offset of a transaction whose commit was not acknowledged, and the responses to send if it did commit.
+    /// Set when the outcome of a transaction commit is unknown. Holds the transaction's last offset, and the responses
+    /// to send if the transaction turns out to have committed.
     in_doubt_commit: Option<(i64, Vec<ChangeResult>)>,
     rng: SeededRng,
 }
@@ -169,9 +170,10 @@ mod tests {
     use super::{MAX_CHANGES_PER_TXN, drain_batch};
     use tokio::sync::mpsc;
 
-    /// Regression test: the first change over the limit was dequeued and lost, which failed an import of 34 subjects.
+    /// Regression test: when a transaction reached its limit on changes, the next change was removed from the queue and
+    /// lost. This made an import of 34 subjects fail.
     #[test]
-    fn no_change_is_lost_between_two_transactions() {
+    fn changes_beyond_transaction_limit_stay_queued_for_next_transaction() {
         let (sender, mut queue) = mpsc::channel(1000);
         (1..250).for_each(|number| sender.try_send(number).expect("the queue should have capacity"));
         let first = drain_batch(0, &mut queue);

@@ -45,7 +45,7 @@ impl CompiledExpr {
             let cast = match (&value, to.is_oid_alias()) {
                 (Datum::Null, _) => Some(Datum::Null),
                 (value, true) => env.data.catalog.resolve_object(value, to),
-                // A vector's text form has no braces.
+                // Postgres prints `int2vector` and `oidvector` values without the braces that arrays have.
                 (Datum::Array(items), false)
                     if matches!(from, PgType::INT2VECTOR | PgType::OIDVECTOR) && to.is_text() =>
                 {
@@ -529,7 +529,7 @@ impl Compiler<'_> {
             AccessExpr::Subscript(Subscript::Index { index }) => {
                 let index = self.expr(index, scope)?;
                 let ty = value.ty.item().unwrap_or(PgType::TEXT);
-                // Vectors are indexed from 0.
+                // Postgres indexes `int2vector` and `oidvector` from 0, and arrays from 1.
                 let first = if matches!(value.ty, PgType::INT2VECTOR | PgType::OIDVECTOR) { 0 } else { 1 };
                 Ok(CompiledExpr::new(ty, move |env| {
                     let at =
@@ -572,7 +572,7 @@ impl Compiler<'_> {
     ) -> Result<Option<Vec<CompiledExpr>>> {
         let FunctionArguments::List(list) = arguments else {
             let FunctionArguments::Subquery(query) = arguments else { return Ok(Some(Vec::new())) };
-            // ARRAY(SELECT ..)
+            // The argument is a subquery, as in `ARRAY(SELECT ..)`.
             return self.expr(&Expr::Subquery(query.clone()), scope).map(|code| Some(vec![code]));
         };
         self.compile_arguments(&list.args, scope)

@@ -127,7 +127,7 @@ fn date_trunc(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
         "hour" => 3_600_000_000,
         "day" => 86_400_000_000,
         "week" => {
-            // The Unix epoch was a Thursday.
+            // Add 3 days so that weeks start on Monday, because the Unix epoch was a Thursday.
             let days = at.div_euclid(86_400_000_000) + 3;
             return (days - days.rem_euclid(7) - 3).checked_mul(86_400_000_000).map(Datum::Timestamp);
         }
@@ -493,7 +493,7 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
             let Some(array) = arguments.into_iter().next() else {
                 return query_error("42883", "generate_subscripts requires an array argument");
             };
-            // Vectors are indexed from 0.
+            // Postgres indexes `int2vector` and `oidvector` from 0, and arrays from 1.
             let first = i64::from(!matches!(array.ty, PgType::INT2VECTOR | PgType::OIDVECTOR));
             let run = move |env: &Env<'_>| {
                 let value = array.value(env)?;

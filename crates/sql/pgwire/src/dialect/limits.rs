@@ -14,7 +14,8 @@ const TOKENS_MAX: usize = 100_000;
 const MAX_SYNTAX_DEPTH: usize = 400;
 /// The limit on nested expressions, queries and joins, after `WITH` queries are expanded.
 const MAX_COMPILED_DEPTH: usize = 200;
-/// The limit on compiled expressions, queries and catalog rows. Expansion can make it exponential in the text.
+/// Maximum total number of expressions, queries and catalog rows in a compiled query. Expanding `WITH` queries can make
+/// this number grow exponentially with the length of the SQL text.
 const MAX_COMPILED_SIZE: usize = 500_000;
 /// The limit on one computed value, in bytes. An array of a million numbers fits.
 const VALUE_BYTES_MAX: usize = 64 << 20;
@@ -27,8 +28,8 @@ fn too_deep_error<T>() -> Result<T> {
     query_error("54001", "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions")
 }
 
-/// Rejects a query whose syntax tree would be too large or too deep. The parser limits only its own recursion, and it
-/// builds chains such as `a OR b OR c` in a loop.
+/// Rejects a query whose syntax tree would be too large or too deep. The parser's recursion limit is not enough,
+/// because the parser builds chains such as `a OR b OR c` in a loop, and such a chain still produces a deep tree.
 pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
     let significant = || tokens.iter().map(|token| &token.token).filter(|one| !matches!(one, Token::Whitespace(_)));
     if significant().count() > TOKENS_MAX {
@@ -40,7 +41,8 @@ pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
 /// The tokens between one pair of brackets.
 #[derive(Default)]
 struct NestingLevel {
-    /// Set operators, whose chains continue across commas.
+    /// The number of set operators such as `UNION` at this level. They are counted separately because a comma does not
+    /// end a chain of set operators.
     set_operators: usize,
     /// Operators in the current comma-separated item.
     operators: usize,
@@ -95,7 +97,7 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
 }
 
 impl Compiler<'_> {
-    /// Compiles a part that adds `levels` to the depth of the call stack.
+    /// Compiles a nested part of a query, counting it as `levels` more levels toward the nesting depth limit.
     pub(super) fn compile_nested<T>(
         &mut self,
         levels: usize,
@@ -136,7 +138,8 @@ impl WorkBudget {
         self.charge(count.saturating_mul((width + 1) * size_of::<Datum>()))
     }
 
-    /// Charges for the result of an expression. A value that is shared with a row or a constant is charged already.
+    /// Charges the size of an expression's result to the budget. A value that is shared with a row or a constant has
+    /// already been charged and is not counted again.
     pub(crate) fn charge_value(&self, value: &Datum) -> Result<()> {
         let is_new = match value {
             Datum::Text(text) => Arc::strong_count(text) == 1,
@@ -153,7 +156,7 @@ impl WorkBudget {
     }
 }
 
-/// Adds the size of `value` to `bytes`, and stops at the first limit.
+/// Adds the size of `value` to `bytes`. Returns an error as soon as the size or nesting depth limit is exceeded.
 fn add_value_size(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> {
     *bytes += size_of::<Datum>() + value.byte_len();
     check_size(*bytes)?;
@@ -167,12 +170,13 @@ fn add_value_size(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> 
     }
 }
 
-/// Rejects a value of this size. Functions that multiply their input call this before they allocate.
+/// Returns an error if a value of `bytes` bytes would exceed the size limit. SQL functions whose result can be much
+/// larger than their input call this before allocating the result.
 pub(super) fn check_size(bytes: usize) -> Result<()> {
     if bytes > VALUE_BYTES_MAX { query_error("54000", "a computed value is larger than 64 MiB") } else { Ok(()) }
 }
 
-/// Rejects `values` if together they are larger than one value may be.
+/// Returns an error if the combined size of `values` exceeds the size limit for a single value.
 pub(super) fn check_total(values: &[Datum]) -> Result<()> {
     let mut bytes = 0;
     values.iter().try_for_each(|value| add_value_size(value, 0, &mut bytes))

@@ -62,8 +62,8 @@ pub(super) fn default_column_name(expr: &Expr) -> String {
     }
 }
 
-/// Returns whether the expression is a cast of a literal, such as `'rides'::regclass`. The outermost type then names
-/// the column.
+/// Returns whether the expression is a cast of a literal, such as `'rides'::regclass`. The result column of such an
+/// expression is named after the type of the outermost cast.
 fn is_cast_value(expr: &Expr) -> bool {
     match expr {
         Expr::Cast { expr, .. } => matches!(**expr, Expr::Value(_)) || is_cast_value(expr),

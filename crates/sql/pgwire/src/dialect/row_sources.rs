@@ -53,14 +53,16 @@ fn apply_alias(mut columns: Vec<ScopeColumn>, alias: Option<&TableAlias>, otherw
 }
 
 impl Compiler<'_> {
-    /// Compiles the `FROM` clause. Removes from `tests` the conditions that it can apply early.
+    /// Compiles the `FROM` clause. `tests` holds the filter conditions of the query. Conditions that can be pushed down
+    /// to a row source are applied there and removed from `tests`.
     pub(super) fn compile_from(
         &mut self,
         from: &[TableWithJoins],
         tests: &mut Vec<&Expr>,
         outer: Option<&Scope<'_>>,
     ) -> Result<Node> {
-        // At run time, each join calls the one to its left.
+        // Count each table and join as one level of nesting, because at run time each join calls the row source to its
+        // left.
         self.compile_nested(from.iter().map(|table| 1 + table.joins.len()).sum(), |this| {
             let mut all = Node { columns: Vec::new(), rows_fn: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
             for table in from {
@@ -371,7 +373,8 @@ impl Compiler<'_> {
         Ok(Node { columns, rows_fn: Rc::new(run) })
     }
 
-    /// Compiles a function in `FROM`. Each element of a set becomes a row; any other value becomes one row.
+    /// Compiles a function call in `FROM`. A set-returning function produces one row per element, and any other
+    /// function produces a single row.
     fn compile_table_function(
         &mut self,
         name: &ObjectName,
@@ -408,12 +411,13 @@ impl Compiler<'_> {
     }
 }
 
-/// Returns the context for the arguments of a function in `FROM`: the row of the preceding sources.
+/// Returns the context in which the arguments of a function in `FROM` are evaluated. The arguments can refer to the
+/// current row of the sources listed before the function.
 fn lateral_env<'e>(env: &'e Env<'_>) -> &'e Env<'e> {
     env.outer.unwrap_or(env)
 }
 
-/// Zips the elements of several sets into rows.
+/// Builds rows from several set-returning expressions, one column per expression. Row N holds element N of each set.
 fn set_rows(name: &str, sets: Vec<(PgType, CompiledExpr)>, alias: Option<&TableAlias>, with_ordinality: bool) -> Node {
     // A single column takes the name of its table.
     let table_name = alias.map_or_else(|| name.to_owned(), |alias| normalize_ident(&alias.name));

@@ -20,7 +20,7 @@ pub(super) const ROWS_MAX: usize = 5_000_000;
 /// Maximum number of columns in a result or a join, as in Postgres.
 pub(super) const COLUMNS_MAX: usize = 1664;
 
-/// The stack cost of a query, in units of nested expressions.
+/// How many levels of the nesting depth limit one nested query uses. A nested expression uses one.
 const QUERY_DEPTH_COST: usize = 4;
 
 /// The columns in scope, including those of enclosing queries.
@@ -28,7 +28,7 @@ pub(crate) struct Scope<'a> {
     pub(crate) columns: &'a [ScopeColumn],
     /// Whether aggregates are allowed here.
     pub(crate) is_grouped: bool,
-    /// Set when one of the columns is used.
+    /// Set to true when an expression refers to a column of this scope.
     pub(crate) is_used: Cell<bool>,
     pub(crate) outer: Option<&'a Scope<'a>>,
 }
@@ -56,7 +56,8 @@ pub(crate) struct Compiler<'c> {
     pub(super) parameters: Vec<Rc<Cell<PgType>>>,
     /// The partition and order keys of the current `SELECT`'s window functions.
     pub(crate) windows: Vec<Window>,
-    /// See [`Compiler::compile_nested`] and [`Compiler::add_compiled_size`].
+    /// The current nesting depth, which [`Compiler::compile_nested`] limits. [`Compiler::add_compiled_size`] similarly
+    /// limits `size`.
     pub(super) depth: usize,
     pub(super) size: usize,
 }
@@ -238,7 +239,8 @@ impl<'c> Compiler<'c> {
         let groups = group_by
             .iter()
             .map(|one| match self.result_column(one, &columns) {
-                // An input column with this name takes precedence.
+                // In `GROUP BY`, a name that matches both an input column and a result column refers to the input
+                // column.
                 Ok(Some(at)) if !matches!(one, Expr::Identifier(_)) || self.expr(one, &plain).is_err() => {
                     self.expr(&items[at].1, &plain)
                 }
@@ -349,7 +351,7 @@ struct SelectSteps {
     is_grouped: bool,
     having: Option<CompiledExpr>,
     codes: Vec<CompiledExpr>,
-    /// The sort keys. An index refers to a result column.
+    /// The sort keys. Each is either an expression (`Ok`) or the index of a result column (`Err`).
     keys: Vec<std::result::Result<CompiledExpr, usize>>,
     is_distinct: bool,
     windows: Vec<Window>,
@@ -508,7 +510,8 @@ pub(super) fn pushdown_condition(
         (None, Some(at)) => (at, turned, constant(left)?),
         _ => return None,
     };
-    // The engine may order other types differently.
+    // Push down only integer comparisons and text equality, because the engine that runs the scan may order other
+    // values differently than Postgres.
     let ty = columns[at].ty;
     let can_push_down = matches!(ty, PgType::INT4 | PgType::INT8) || ty == PgType::TEXT && operator == "=";
     let value = if can_push_down { value.cast(ty)? } else { return None };

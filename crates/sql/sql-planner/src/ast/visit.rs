@@ -2,7 +2,8 @@
 
 use super::{Expression, ExpressionKind, Item, Select};
 
-/// Calls `$look` on each child expression, borrowed in the same way as `$kind`.
+/// Calls `$look` on each child expression of `$kind`. The children are borrowed mutably if `$kind` is a mutable
+/// reference.
 macro_rules! visit_parts {
     ($kind:expr, $look:ident) => {
         match $kind {
@@ -94,7 +95,8 @@ impl Expression {
         }
     }
 
-    /// Returns the first subquery expression. A subquery in the left operand of `IN` comes before that `IN`.
+    /// Returns the first subquery expression in this expression. If the left operand of an `IN (SELECT ..)` contains a
+    /// subquery, that subquery is returned before the `IN` expression itself.
     pub(crate) fn first_subquery(&mut self) -> Option<&mut Expression> {
         let is_first = self.as_subquery().is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
         if is_first {

@@ -1,8 +1,8 @@
 //! Converts between schema-encoded data and SQL values.
 //!
-//! The `schema-formats` crate converts data to JSON and back, but each format represents bytes, decimals and times
-//! differently in JSON. This module translates them to the representation of the `JSON` format, from which columns are
-//! then read.
+//! The `schema-formats` crate converts data to JSON and back, but each schema format represents bytes, decimals and
+//! times differently in JSON. This module translates those values to the representation that the SQL `JSON` format
+//! uses, so that the JSON reader can then extract the columns.
 
 mod scalar;
 
@@ -53,7 +53,7 @@ impl Codec {
     /// Decodes unprefixed data to JSON. Returns `None` if it was not written with this schema.
     pub(super) fn read(&self, data: &[u8]) -> Option<String> {
         let decoded = match &*self.schema {
-            // Parsing and printing it again would round long decimals.
+            // Return JSON Schema data unchanged, because parsing and reprinting it would round long decimals.
             Schema::Json(_) => return String::from_utf8(data.to_vec()).ok(),
             Schema::Avro(_) => self.schema.decode(data, JsonForm::Plain),
             Schema::Protobuf(schema) => schema.decode(&self.message, data),

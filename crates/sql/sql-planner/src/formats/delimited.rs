@@ -1,8 +1,8 @@
 //! The `DELIMITED` format: one line of values separated by a delimiter character.
 //!
-//! Quoting follows other writers of this format, so that the output is byte-identical. The first value is quoted unless
-//! it starts with a letter or digit. Any value is quoted if it starts with a character up to `#` in ASCII order, or
-//! contains the delimiter, a quote or a line break.
+//! Values are quoted by the same rules as in other implementations of this format, so that the output is
+//! byte-identical. The first value is quoted unless it starts with a letter or digit. Any value is quoted if it
+//! contains the delimiter, a quote or a line break, or if its first character is `#` or comes before `#` in ASCII.
 
 use crate::cast::{format_double, read as read_value};
 use crate::encoding::{base64, read_base64};

@@ -59,7 +59,7 @@ impl KeyOrValue {
         }
     }
 
-    /// Returns the schema registry subject for this side of `topic`.
+    /// Returns the schema registry subject for the keys or values of `topic`.
     pub(crate) fn subject(self, topic: &str) -> String {
         format!("{topic}-{}", self.name())
     }
@@ -119,7 +119,8 @@ impl Format {
         matches!(self, Format::SchemaBased(name) if name != PROTOBUF_NOSR)
     }
 
-    /// Returns whether even a single column is wrapped. True for Protobuf, which can only encode messages.
+    /// Returns whether the format always wraps a single column in an object instead of writing the bare value. True for
+    /// Protobuf, which can only encode messages.
     pub(crate) fn always_wraps(self) -> bool {
         matches!(self, Format::SchemaBased(PROTOBUF | PROTOBUF_NOSR))
     }
@@ -142,7 +143,8 @@ impl Layout {
         Layout::new(format, columns, false)
     }
 
-    /// Creates a layout. `wraps_one` selects whether a single column is wrapped, if the format allows both.
+    /// Creates a layout. `wraps_one` selects whether a single column is wrapped in an object or written as a bare
+    /// value, if the format supports both.
     pub(crate) fn new(format: Format, columns: Vec<(String, Type)>, wraps_one: bool) -> Layout {
         let is_wrapped = wraps_one || columns.len() != 1 || format.always_wraps();
         Layout { format, columns, is_wrapped, schemas: None }
@@ -167,8 +169,8 @@ impl Layout {
         }
     }
 
-    /// Returns the layout in which the engine compares keys. Schema-based formats use JSON, because equal keys written
-    /// with different schemas can have different bytes.
+    /// Returns the layout in which the engine serializes keys to compare them. Schema-based formats are replaced by
+    /// JSON, because equal keys written with different schemas can have different bytes.
     pub(crate) fn internal_key_layout(&self) -> Layout {
         match self.format {
             Format::SchemaBased(_) => Layout::for_keys(Format::Json, self.columns.clone()),

@@ -1,8 +1,9 @@
 //! Resolves the schemas used to read and write records.
 //!
-//! A record is read with the schema whose ID it carries. It is written with the schema given by `KEY_SCHEMA_ID` or
-//! `VALUE_SCHEMA_ID`. Without that option, it is written with the schema derived from the columns if that is registered
-//! under the topic's subject, and otherwise with the subject's latest schema, registered by another writer.
+//! A record is read with the schema whose ID it carries. A record is written with the first of these that exists:
+//! 1. The schema given by `KEY_SCHEMA_ID` or `VALUE_SCHEMA_ID`.
+//! 2. The schema derived from the columns, if it is registered under the topic's subject.
+//! 3. The subject's latest schema, which another writer registered.
 
 use super::codec::Codec;
 use super::schema::SchemaToRegister;
@@ -109,7 +110,7 @@ impl Registry {
 /// The `WITH (..)` options that configure the key schema or the value schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SchemaOptions {
-    /// `.._SCHEMA_ID`.
+    /// The schema ID given by `KEY_SCHEMA_ID` or `VALUE_SCHEMA_ID`.
     pub(crate) id: Option<i32>,
     /// `.._SCHEMA_FULL_NAME`: the name of the Avro record or Protobuf message.
     pub(crate) full_name: Option<String>,
@@ -131,7 +132,8 @@ pub(crate) struct TopicSchemas {
     pub(crate) options: SchemaOptions,
     /// The schema derived from the columns. `None` if the format cannot represent them.
     pub(super) derived_schema: Option<SchemaToRegister>,
-    /// The writer schema. Resolved on the first record, because a query is planned before its schema is registered.
+    /// The schema used for writing. It is resolved when the first record is written, because a query is planned before
+    /// its schema is registered.
     pub(super) target: Mutex<Option<Arc<WriteCodec>>>,
 }
 

@@ -92,8 +92,8 @@ fn columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
     fields.iter().map(column).collect()
 }
 
-/// Returns the shape of a decimal. A schema may allow more digits than SQL supports; a value that actually has more
-/// cannot be read.
+/// Returns the shape of a decimal. A schema that allows more digits than SQL supports is accepted, but a value that
+/// actually has that many digits cannot be read.
 fn decimal(precision: Option<u32>, scale: u32) -> SchemaShape {
     if scale > MAX_PRECISION {
         return SchemaShape::Json;

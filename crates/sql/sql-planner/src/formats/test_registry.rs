@@ -23,7 +23,8 @@ impl TestRegistry {
     ///
     /// Fails if the schema cannot be parsed.
     pub fn register(&self, schema: &SchemaToRegister, id: Option<i32>) -> Result<i32, Invalid> {
-        // A real registry stores a normalized form of the schema, which must be equivalent.
+        // Print the schema and parse it again, because a real registry stores its own form of the text, and that form
+        // must behave the same.
         let canonical = Schema::parse(schema.kind, &schema.text, &[])?.text();
         let parsed = Schema::parse(schema.kind, &canonical, &[])?;
         let mut known = self.lock_state();

@@ -28,7 +28,7 @@ const FARE_12_50: [u8; 8] = [0, 0, 0, 0, 1, 4, 0x04, 0xe2];
 
 /// Regression test: the column's scale was used instead of the schema's, which turned 12.50 into 0.1250.
 #[test]
-fn avro_decimal_uses_schema_scale() {
+fn avro_decimal_is_decoded_with_schema_scale_not_column_scale() {
     let (mut catalog, _) = catalog(&[("r-value", FARE_SCHEMA)]);
     run(&mut catalog, "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
     let StatementOutcome::Transient(select_query) = run(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5") else {
@@ -63,8 +63,8 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
     assert_eq!(value, Some(expected.concat()));
     run(&mut catalog, "CREATE STREAM again WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')");
     assert_eq!(catalog.source("AGAIN").expect("declared").schema(), catalog.source("P").expect("declared").schema());
-    // Key fields also become columns for an undeclared topic, because a stored declaration cannot express anything
-    // else.
+    // When a stream is inferred from an undeclared topic, each field of a Protobuf key becomes a key column, as in a
+    // declared stream. A stored declaration has no other way to represent such a key.
     catalog
         .infer_stream("GUESSED", "p", &[(value.as_deref(), value.as_deref())])
         .expect("the registry lookup should succeed");
@@ -78,13 +78,14 @@ fn undeclared_topic_infers_columns_from_schemas() {
         .infer_stream("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&FARE_12_50))])
         .expect("the registry lookup should succeed");
     assert_eq!(catalog.source("R").expect("guessed").schema(), "`KEY` INTEGER KEY, `FARE` DECIMAL(8, 2)");
-    // A stream derived from it also uses Avro.
+    // A stream derived from the inferred stream also uses Avro.
     run(&mut catalog, "CREATE STREAM dear AS SELECT * FROM r WHERE fare > 100");
     let written = catalog.source("DEAR").expect("made").writer_schemas().last().expect("the schema should register");
     assert_eq!((written.subject.as_str(), written.kind), ("DEAR-value", SchemaType::Avro));
 }
 
-/// The node reloads its declarations on every start.
+/// A node restores its stream declarations at every startup. Restoring one must not add columns from a schema that was
+/// registered after the stream was declared.
 #[test]
 fn schema_registered_later_adds_no_columns_to_declaration() {
     let (mut before, _) = catalog(&[]);
@@ -94,7 +95,8 @@ fn schema_registered_later_adds_no_columns_to_declaration() {
     assert_eq!(later.source("R").expect("restored").schema(), "`N` INTEGER");
 }
 
-/// Other producers may write an equal key with a different schema.
+/// Keys must be compared by their decoded value, because another producer may write an equal key with a different
+/// schema and therefore different bytes.
 #[test]
 fn schema_based_keys_are_compared_by_value() {
     let (mut catalog, registry) = catalog(&[("t-key", "\"int\""), ("other-key", r#"["null", "int"]"#)]);
@@ -119,8 +121,8 @@ fn schema_based_keys_are_compared_by_value() {
     assert_eq!((last.key, last.value), (Some(vec![0, 0, 0, 0, 3, 14]), Some(br#"{"N":2}"#.to_vec())));
 }
 
-/// Regression test: the table stayed partitioned by its Avro key bytes, so with several partitions stream records
-/// missed their table rows.
+/// Regression test: the table stayed partitioned by the bytes of its Avro keys. With several partitions, a stream
+/// record could then be joined in a different partition than its table row, and found no match.
 #[test]
 fn table_with_schema_based_keys_is_repartitioned_for_join() {
     let (mut catalog, _) = catalog(&[]);
@@ -155,9 +157,10 @@ impl crate::Schemas for UnreachableRegistry {
     }
 }
 
-/// Regression test: the records were skipped as malformed, and the query committed their offsets.
+/// Regression test: while the schema registry was unreachable, a query skipped records as malformed and committed their
+/// offsets.
 #[test]
-fn unreachable_registry_stops_query() {
+fn query_fails_instead_of_skipping_records_when_schema_registry_is_unreachable() {
     let mut catalog = Catalog::new(|| 0).with_schemas(Arc::new(UnreachableRegistry));
     run(&mut catalog, "CREATE STREAM r (fare DOUBLE) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
     let StatementOutcome::Persistent(query) = run(&mut catalog, "CREATE STREAM o AS SELECT * FROM r") else {

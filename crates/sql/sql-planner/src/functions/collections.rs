@@ -193,7 +193,8 @@ fn cube_result_bytes(arguments: &[Value]) -> usize {
     size_of_val(items) << choices.min(13)
 }
 
-/// Returns every combination of replacing items with `NULL`. Items that are already `NULL` add no combinations.
+/// Returns every array that can be formed by replacing any subset of the input array's items with `NULL`. Items that
+/// are already `NULL` do not produce duplicates.
 fn cube(arguments: &[Value], _: &Type) -> Option<Value> {
     let items = items(&arguments[0])?;
     let mut rows = vec![Vec::new()];

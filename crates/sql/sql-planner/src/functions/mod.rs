@@ -24,7 +24,8 @@ pub(crate) struct Function {
     pub(crate) is_table_function: bool,
     /// The implementation. Takes the arguments and the result type, and returns `None` for `NULL`.
     pub(crate) eval: fn(&[Value], &Type) -> Option<Value>,
-    /// Estimates the size of the result before it is allocated. 0 if it is at most a small multiple of one argument.
+    /// Estimates the size of the result in bytes before it is allocated. Returns 0 for functions whose result is at
+    /// most a small multiple of the size of one argument.
     pub(crate) result_bytes: fn(&[Value]) -> usize,
 }
 

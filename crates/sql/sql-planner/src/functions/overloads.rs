@@ -138,7 +138,7 @@ mod tests {
     use crate::types::Type;
 
     #[test]
-    fn closest_overload_is_chosen() {
+    fn overload_that_needs_the_smallest_type_conversion_is_chosen() {
         let result =
             |forms: &str, arguments: &[Type]| best_overload(forms, arguments).map(|signature| signature.result);
         assert_eq!(result("DOUBLE -> DOUBLE; BIGINT -> BIGINT", &[Type::Int]), Some(Type::BigInt));

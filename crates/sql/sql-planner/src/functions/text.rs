@@ -314,7 +314,8 @@ fn padded_len(arguments: &[Value]) -> usize {
     i64_arg(arguments, 1).and_then(|target| usize::try_from(target).ok()).unwrap_or(0)
 }
 
-/// Returns an upper bound on what `REGEXP_REPLACE` inserts. Each group reference can repeat its whole match.
+/// Returns an upper bound on the number of bytes that `REGEXP_REPLACE` inserts. Assumes that each group reference such
+/// as `$1` inserts the entire match.
 fn max_replaced_len(arguments: &[Value]) -> usize {
     let (text, replacement) = (str_arg(arguments, 0), str_arg(arguments, 2));
     let matches = with_regex(str_arg(arguments, 1), |regex| Some(regex.find_iter(text).count())).unwrap_or(0);

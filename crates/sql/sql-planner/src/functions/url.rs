@@ -75,7 +75,7 @@ fn encode(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
-/// Decodes a form value. Like Java's `URLDecoder`, it rejects a `%` that two hex digits do not follow.
+/// Decodes a URL-encoded form value. Like Java's `URLDecoder`, rejects a `%` that is not followed by two hex digits.
 fn decode(text: &str) -> Option<String> {
     let is_escape = |rest: &str| rest.get(..2).is_some_and(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
     let text = text.split('%').skip(1).all(is_escape).then(|| text.replace('+', " "))?;

@@ -50,7 +50,7 @@ impl StreamOrTable {
     }
 }
 
-/// The rows from which a plan's output columns are computed.
+/// The intermediate rows from which a plan's output columns are computed: a stream, a table or a windowed table.
 enum ResultRows {
     StreamOrTable(StreamOrTable),
     Windows(KTable<Windowed<Key>, Row>),
@@ -106,8 +106,8 @@ pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
     }
 }
 
-/// Applies table functions: emits one row per element of the longest array, padding shorter arrays with `NULL`. `width`
-/// is the number of input columns.
+/// Applies table functions, each of which returns an array. For each input row, emits as many rows as the longest array
+/// has elements, padding shorter arrays with `NULL`. `width` is the number of input columns.
 fn apply_table_functions(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
     events.flat_map_values(move |_, row| {
         let Some(Row(row)) = row else { return Vec::new() };
@@ -147,7 +147,7 @@ impl Builder<'_> {
         format!("{kind}-{}", self.stores)
     }
 
-    /// Builds the sides of a join.
+    /// Runs `build` with `is_joining` set, so that the relations it builds are treated as inputs of a join.
     fn build_join_sides<T>(&mut self, build: impl FnOnce(&mut Self) -> T) -> T {
         let before = std::mem::replace(&mut self.is_joining, true);
         let built = build(self);
@@ -215,9 +215,9 @@ impl Builder<'_> {
             }
             Ok(read)
         });
-        // The topic is partitioned by key bytes that include a schema ID, while the other side of the join is
-        // partitioned by the JSON key. Reselecting the key makes the streams library repartition the records before the
-        // join.
+        // The source topic is partitioned by key bytes that include a schema ID, but the other side of the join is
+        // partitioned by the JSON form of the key, so equal keys can be in different partitions. Selecting the key
+        // again makes the streams library repartition the records before the join.
         if self.is_joining && source.keys() > 0 && matches!(source.key.format, Format::SchemaBased(_)) {
             events = events.select_key(|key, _| key.cloned());
         }
@@ -228,8 +228,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Builds a table with the latest window of each key. Deleting a window removes its key unless a newer window
-    /// exists.
+    /// Converts a windowed table to a table that holds only the latest window of each key. When a window is deleted,
+    /// the key is removed from the new table unless the key has a newer window.
     fn build_latest_windows(&mut self, windows: &Relation) -> StreamOrTable {
         let StreamOrTable::Rows(rows) = self.build_relation(windows) else {
             unreachable!("LATEST applies only to tables")
@@ -242,7 +242,8 @@ impl Builder<'_> {
         let bare = move |key: Option<&Key>, row: &Option<Row>| {
             let key = key?;
             let (bare, _) = split_window(key, windowing)?;
-            // A row without a timestamp represents a deleted row.
+            // Represent a deletion as a row decoded from the key alone. Such a row has no timestamp, so the filter
+            // below removes it.
             let row = row.clone().or_else(|| keys.row(key).map(Row))?;
             Some((bare.to_vec(), row))
         };
@@ -252,7 +253,8 @@ impl Builder<'_> {
             _ => known,
         };
         let newest = by_key.group_by_key().aggregate(Row::default, newest, self.store("latest"));
-        // An aggregate's first update also carries its initial value, which has no columns.
+        // Drop deleted rows, whose timestamp is `NULL`. The filter also sees the aggregate's initial value, an empty
+        // row, on the first update of a key, so the timestamp column may be missing.
         StreamOrTable::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
     }
 
@@ -269,7 +271,8 @@ impl Builder<'_> {
                 StreamOrTable::Events(events.select_key(move |_, row| eval_key(&key, &by, &row.as_ref()?.0)))
             }
             StreamOrTable::Rows(rows) => {
-                // A tombstone has only its key, which is enough to compute the new key.
+                // A tombstone has no row to evaluate, so its join key is computed from the columns decoded from its
+                // record key.
                 let keys = KeyRowDecoder::new(relation);
                 let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
                     let of_key = || old.and_then(|old| keys.row(old));
@@ -289,7 +292,8 @@ impl Builder<'_> {
         let own_key = if join.has_synthetic_key { join.on.clone() } else { Default::default() };
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let mut row = Vec::with_capacity(widths[0] + widths[1] + own_key[0].len());
-            // A row is empty if none of its columns are used.
+            // Pad each side to its full width with `NULL`, because a side's row is empty if the query uses none of its
+            // columns.
             for (side, end) in [(left, widths[0]), (right, widths[0] + widths[1])] {
                 row.extend_from_slice(side.map_or(&[], |side| &side.0));
                 row.resize(end, Value::Null);
@@ -302,7 +306,8 @@ impl Builder<'_> {
             Row(row)
         };
         let (also, kind) = (join.extra_condition.clone(), join.kind);
-        // A match that fails the other join conditions is treated as no match.
+        // In a left or right join, if two rows have equal keys but fail the additional `ON` conditions, emit the outer
+        // row as unmatched.
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let row = both(left, right);
             match (&also, kind) {
@@ -375,7 +380,8 @@ impl Builder<'_> {
             }
             StreamOrTable::Events(events) => {
                 let groups = match group.is_keyed_by_group {
-                    // Only non-windowed aggregations drop records with null values on their own.
+                    // A windowed aggregation does not drop records with null values the way a non-windowed one does, so
+                    // filter them out first.
                     true if group.window.is_some() => events.filter(|_, row| row.is_some()).group_by_key(),
                     true => events.group_by_key(),
                     false => events.group_by(move |_, row| row.as_ref().and_then(&key_of)),
@@ -399,7 +405,8 @@ impl Builder<'_> {
     }
 }
 
-/// Basis of the default grace period, which is one day minus the window size, or zero with `EMIT FINAL`.
+/// Used to compute the default grace period of a window, which is this duration minus the window size. With
+/// `EMIT FINAL`, the default grace period is zero instead.
 const DEFAULT_GRACE_BASE: Duration = Duration::from_secs(24 * 3600);
 
 fn windows(

@@ -63,7 +63,7 @@ pub enum StatementOutcome {
     Done(String),
     /// A stream or table was declared. Create its topic if it specifies a partition count and the topic does not exist.
     Declared(Arc<Source>),
-    /// Display a table.
+    /// Display a tabular listing, such as the output of `SHOW` or `DESCRIBE`.
     Table {
         /// The kind of listing.
         listing_kind: ListingKind,
@@ -98,7 +98,7 @@ pub enum StatementOutcome {
     Transient(Arc<TransientQuery>),
     /// Produce a record.
     Insert(InsertedRecord),
-    /// Assert that this is the next record of its topic. Used only in tests.
+    /// Assert that the given record is the next record in its topic. Used only in tests.
     AssertRecord(InsertedRecord),
     /// Delete a topic.
     DeleteTopic(String),
@@ -249,7 +249,8 @@ impl Catalog {
         self.types.iter().map(|(name, ty)| (name.as_str(), format!("CREATE TYPE {} AS {ty}", quote_identifier(name))))
     }
 
-    /// Returns the declarations of the named types that a valid `statement` may refer to.
+    /// Returns the `CREATE TYPE` statement of each user-defined type whose name appears in `statement`, which must be
+    /// valid SQL.
     #[must_use]
     pub fn referenced_types(&self, statement: &str) -> Vec<String> {
         let names = tokens(statement).into_iter().flatten().filter_map(|token| match token.kind {
@@ -304,8 +305,8 @@ impl Catalog {
         }
     }
 
-    /// Executes a previously accepted statement, such as a [`Source::declaration`]. Does not query the registry, so
-    /// schemas registered since then add no columns.
+    /// Executes a statement that was accepted earlier, such as a [`Source::declaration`]. The schema registry is not
+    /// queried, so schemas registered after the original execution do not add columns.
     ///
     /// # Errors
     ///
@@ -363,7 +364,7 @@ impl Catalog {
                 self.variables.retain(|known, _| !known.eq_ignore_ascii_case(&name));
                 done(format!("{name} is not defined"))
             }
-            Statement::Show { object_type: object_type } => self.show(&object_type),
+            Statement::Show { object_type } => self.show(&object_type),
             Statement::Describe { name, is_function } => self.describe(&name, is_function),
             Statement::Explain(statement) => self.explain(*statement, text),
             Statement::ExplainQuery(query) => Ok(StatementOutcome::ExplainQuery(query.text)),
@@ -424,8 +425,8 @@ impl Catalog {
         self.register(create, created).map(StatementOutcome::Declared)
     }
 
-    /// Returns whether `IF NOT EXISTS` keeps an existing stream or table. Fails on a name conflict without
-    /// `OR REPLACE`.
+    /// Returns true if the stream or table already exists and the statement has `IF NOT EXISTS`. Fails if it already
+    /// exists and the statement has neither `IF NOT EXISTS` nor `OR REPLACE`.
     fn should_keep_existing(&self, create: &Create) -> Result<bool> {
         let name = &create.name;
         match self.sources.get(&name.text) {
@@ -511,7 +512,8 @@ impl Catalog {
             known.for_each_subquery(&mut |one| {
                 let Written::Query(query) = &one.kind else { return };
                 match self.value(one.pos, query) {
-                    // The subquery's type is known now; its rows are filled in later.
+                    // Replace the subquery with an empty placeholder of its result type. The rows are filled in after
+                    // the subquery has run.
                     Ok((transient, ty)) => {
                         inner.push(Arc::new(transient));
                         one.kind = Written::SubqueryResult(Vec::new(), ty);

@@ -25,8 +25,8 @@ pub struct Event<'a> {
     pub headers: &'a Headers,
 }
 
-/// Number of low bits that hold the offset. The partition is packed into the bits above, because a task has only one
-/// partition.
+/// Number of low bits of a packed offset that hold the record's real offset; the higher bits hold its partition.
+/// Packing is needed because one task reads all partitions of a topic as if they were a single partition.
 pub(crate) const OFFSET_BITS: u32 = 47;
 
 /// A record in transit between two subtopologies.
@@ -66,7 +66,8 @@ impl Local {
         for (id, part) in topology.subtopologies().iter().enumerate() {
             part.sources.iter().for_each(|topic| task_by_topic[*topic] = Some(id));
             let mut task = Task::new(&topology, id, PartitionId(0), &[], open);
-            // Callers that wait for the final result do not need every intermediate update.
+            // Enable the record cache unless this is a push query, because a caller that waits for the final result
+            // does not need every intermediate update.
             if !query.is_push {
                 task.enable_record_cache();
             }

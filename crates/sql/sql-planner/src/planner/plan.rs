@@ -23,17 +23,19 @@ use groups::{has_aggregate, plan_grouped};
 pub(crate) struct Plan {
     pub(crate) relation: Relation,
     pub(crate) filter: Option<Expr>,
-    /// Table function calls. Each adds a column, and each element of its array becomes a row.
+    /// The table function calls. Each call returns an array and adds one column; each array element goes into a
+    /// separate output row.
     pub(crate) rows: Vec<Expr>,
     pub(crate) group: Option<GroupByStep>,
     /// The key expressions of `PARTITION BY`, if present.
     pub(crate) partition: Option<Vec<Expr>>,
     pub(crate) columns: Vec<ResultColumn>,
-    /// For each key column, the expressions equal to it, over the same input row as `columns`.
+    /// For each key column, the expressions whose value equals that column. They are evaluated against the same input
+    /// row as `columns`.
     pub(crate) keys: Vec<Vec<Expr>>,
     pub(crate) order_by: Vec<(Expr, bool)>,
     pub(crate) limit: Option<usize>,
-    /// The expressions evaluated for each result. Excludes those already in the key.
+    /// The expressions evaluated for each result row, except those whose values are already in the record key.
     pub(crate) output_exprs: Vec<Expr>,
     /// Number of records skipped because they are not in their topic's format.
     pub(crate) skipped_records: Arc<AtomicU64>,
@@ -68,7 +70,7 @@ impl Plan {
         self.group.is_some() || self.relation.is_table
     }
 
-    /// Returns the mapping from serialized result keys to row columns.
+    /// Returns a decoder that rebuilds a row's key columns from a serialized result key.
     pub(crate) fn result_keys(&self) -> KeyRowDecoder {
         let Some(group) = &self.group else { return KeyRowDecoder::new(&self.relation) };
         let keys = group.group_exprs.len();
@@ -113,7 +115,8 @@ pub(crate) fn plan(sources: &dyn SourceResolver, select: &Select, is_persistent:
             is_persistent,
         );
     }
-    // In a continuous query, the trailing clauses apply to the output of `DISTINCT`.
+    // In a continuous query, `PARTITION BY`, `ORDER BY`, `EMIT` and `LIMIT` apply to the output of `DISTINCT`, so move
+    // them to an outer query.
     let mut inner = Select { distinct: false, ..select.clone() };
     let outer = Select {
         partition_by: std::mem::take(&mut inner.partition_by),
@@ -295,7 +298,8 @@ impl WildcardContext<'_> {
             (matches!(column.role, ColumnRole::Key | ColumnRole::Value | ColumnRole::Header) || is_window) && is_table
         };
         let mut found: Vec<&Column> = columns.iter().filter(is_match).collect();
-        // A join's synthetic key comes first; a key replaced by `PARTITION BY` comes last.
+        // Order the columns that `*` expands to. A join's synthetic key column comes first. If `PARTITION BY` replaces
+        // the key, the old key columns come last.
         let is_header = |column: &Column| column.role == ColumnRole::Header;
         let is_old_key = |column: &Column| !self.partition.is_empty() && column.role == ColumnRole::Key;
         let rank = |column: &Column| match column.role {
@@ -307,7 +311,8 @@ impl WildcardContext<'_> {
             found.sort_by_key(|column| (rank(column), is_header(column)));
         }
         found.sort_by_key(|column| (!column.table.is_empty(), is_old_key(column)));
-        // A new key that is not a source column must be added explicitly.
+        // Add each `PARTITION BY` expression that is not a source column, because `*` would otherwise omit that part of
+        // the new key.
         for one in self.partition {
             let is_match = |name: &String| found.iter().any(|column| column.name == *name);
             if !matches!(&one.kind, Written::Null)
@@ -418,7 +423,7 @@ impl CallResolver for TableFunctionCalls {
 }
 
 impl Plan {
-    /// Returns, for each key column, the index of the selected column that exposes it.
+    /// Returns, for each key column, the index of the select list column that has the same value.
     pub(crate) fn selected_keys(&self, at: usize) -> Result<Vec<usize>> {
         let mut found = Vec::new();
         for key_exprs in &self.keys {
@@ -470,7 +475,8 @@ impl Plan {
         }
     }
 
-    /// Marks the source columns used by `evaluated` and by all earlier steps, so that only those are decoded.
+    /// Marks the source columns that are read by the `evaluated` expressions or by an earlier step of the plan, such as
+    /// `WHERE`. Only marked columns are decoded.
     pub(crate) fn mark_used_columns(&mut self, evaluated: Vec<Expr>) {
         let width = self.relation.columns.len();
         let mut used = vec![false; width];
@@ -500,7 +506,7 @@ impl Plan {
     }
 }
 
-/// Returns the source's key format, or `otherwise` if the source has no key.
+/// Returns the key format to use: the source's key format `from`, or `otherwise` if the source has no key.
 pub(crate) fn key_format(from: Format, otherwise: Format) -> Format {
     if from == Format::None { otherwise } else { from }
 }

@@ -24,8 +24,9 @@ type StreamsFailure = streams_dsl::TaskError;
 /// A persistent query, which continuously writes its results to a topic.
 #[derive(Debug)]
 pub struct PersistentQuery {
-    /// The query ID, stable across restarts: the name of the output stream or table, plus a hash of the statement and
-    /// its input types. The hash keeps a query from using the state of a different statement.
+    /// The query ID, which is stable across restarts. It consists of the name of the output stream or table and a hash
+    /// of the statement and its input types. The hash prevents a query from reusing state that a different statement
+    /// created.
     pub id: String,
     /// The statement kind: `CSAS` creates a stream, `CTAS` creates a table, and `INSERTQUERY` inserts into a stream.
     pub kind: &'static str,
@@ -219,7 +220,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
             }
             None => None,
         };
-        // Most keys pass through unchanged.
+        // In the common case the output key equals the input key, so forward the input bytes without copying them.
         let same = record.key.filter(|_| matches!(writer.key, OutputKey::Unchanged) && writer.window.is_none());
         context.forward_borrowed(
             same.map(MaybeWindowedKey::key).or(output_key.as_ref()),
@@ -240,7 +241,8 @@ pub struct TransientQuery {
     pub columns: Vec<(String, Type)>,
     /// For each column, whether it is part of the table's key. All false for streams.
     pub keys: Vec<bool>,
-    /// Set if subqueries must be evaluated first.
+    /// The information needed to plan the query again after its subqueries have run. `None` if no subqueries need to
+    /// run first.
     pub(crate) open: Option<Box<UnresolvedQuery>>,
 }
 
@@ -312,7 +314,7 @@ impl TransientQuery {
         Ok(transient)
     }
 
-    /// Returns whether the result is a table, in which only the last row of each key counts.
+    /// Returns whether the result is a table, in which a later row replaces any earlier row with the same key.
     #[must_use]
     pub fn is_table(&self) -> bool {
         self.plan.is_table()
@@ -324,7 +326,8 @@ impl TransientQuery {
         self.plan.skipped_records.load(Relaxed)
     }
 
-    /// Returns whether results can be shown as they arrive, because they are not replaced or sorted later.
+    /// Returns whether result rows can be shown as they arrive. This is possible if they will not be replaced or sorted
+    /// later.
     #[must_use]
     pub fn can_stream_results(&self) -> bool {
         self.is_push || !self.is_table() && self.plan.order_by.is_empty()
@@ -359,7 +362,7 @@ impl TransientQuery {
         })
     }
 
-    /// Returns the mapping that reconstructs the key columns of a deleted row.
+    /// Returns a decoder that rebuilds the key columns of a deleted row from its serialized key.
     fn deleted(&self) -> KeyRowDecoder {
         self.plan.result_keys()
     }
@@ -483,7 +486,8 @@ mod tests {
         catalog.execute(query).unwrap_or_else(|reason| panic!("{}", reason.with_source(query)))
     }
 
-    /// A node refuses to resume a query whose layout has changed, so a change here breaks users' running queries.
+    /// A node refuses to resume a query whose state layout has changed. If this test fails, the change would break
+    /// users' running queries on upgrade.
     #[test]
     fn subquery_and_union_state_layouts_are_stable() {
         let layout = |query: &str| {
@@ -504,10 +508,10 @@ mod tests {
         assert!(is_same, "the layouts are now:\n{found}");
     }
 
-    /// Regression test: with `auto.offset.reset = 'latest'`, the table was also read from its end, so the join found no
-    /// rows.
+    /// Regression test: with `auto.offset.reset = 'latest'`, the table side of a join was read from the latest offset
+    /// like the stream, so the join found no rows.
     #[test]
-    fn join_and_subquery_tables_are_lookup_only() {
+    fn tables_in_joins_and_subqueries_are_marked_as_lookup_only() {
         for rest in ["JOIN t ON s.k = t.k", "WHERE n IN (SELECT n FROM t)"] {
             let StatementOutcome::Transient(transient) = plan_query(&format!("SELECT s.n FROM s {rest} EMIT CHANGES"))
             else {
@@ -518,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn only_identical_queries_share_an_id() {
+    fn query_id_ignores_formatting_but_changes_with_statement_or_input_types() {
         let first = id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 1;");
         assert_eq!(first, id("INT", "insert into t -- again\n select * from s where n > 1"));
         assert_ne!(first, id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 2"));

@@ -44,7 +44,8 @@ pub(crate) struct Reader {
     values: Vec<usize>,
     uses_key: bool,
     uses_value: bool,
-    /// Whether any column is used. If not, rows are only counted and are left empty.
+    /// Whether the query uses any column of this source. If false, records are decoded as empty rows, because the query
+    /// only counts them.
     uses_any_column: bool,
     /// Row index of the timestamp column.
     time: Option<usize>,

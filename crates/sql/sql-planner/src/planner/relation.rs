@@ -24,9 +24,10 @@ pub(crate) struct Relation {
     /// Layout of the record keys.
     pub(crate) key: Layout,
     pub(crate) window: Option<Windowing>,
-    /// For each key column, the row expressions equal to it. The first plain column among them names it.
+    /// For each key column, the expressions over the row whose value equals that column. The key column takes its name
+    /// from the first of these expressions that is a plain column reference.
     pub(crate) keys: Vec<Vec<Expr>>,
-    /// The first source, whose formats are the defaults for the results.
+    /// The first source in the `FROM` clause. The query's output uses this source's serialization formats by default.
     pub(crate) first_source: Arc<Source>,
 }
 
@@ -66,7 +67,8 @@ pub(crate) struct JoinedRelation {
     pub(crate) right: Relation,
     pub(crate) kind: JoinKind,
     pub(crate) strategy: JoinStrategy,
-    /// The equi-join expressions of the left and right side, each over that side's row.
+    /// The expressions that the join compares for equality: one list for the left side and one for the right. Each list
+    /// is evaluated against its own side's row.
     pub(crate) on: [Vec<Expr>; 2],
     /// Additional join condition, over the combined row.
     pub(crate) extra_condition: Option<Expr>,
@@ -162,7 +164,8 @@ impl Relation {
         if right.is_table {
             conditions.match_key_columns(&right.keys);
         } else {
-            // The order of the conditions is irrelevant, but the order of the key columns matters.
+            // Sort the equality conditions into the order of the left side's key columns. Their order in `ON` has no
+            // meaning, but it determines the column order of the join key.
             let key_index = |[one, _]: &[Expr; 2]| left.keys.iter().position(|equal| equal.contains(one));
             conditions.equi_pairs.sort_by_key(|pair| key_index(pair).unwrap_or(usize::MAX));
         }
@@ -242,7 +245,8 @@ impl Relation {
                         "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN",
                     ),
                     (false, _) => Ok(JoinStrategy::StreamTable),
-                    // A windowed left side needs a foreign-key join, because every window of a key matches the same
+                    // A primary-key join requires both sides to have the same window type. If only the left side is
+                    // windowed, a foreign-key join is needed, because all windows of a key match the same right-side
                     // row.
                     (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => {
                         Ok(JoinStrategy::TableTable)
@@ -439,8 +443,9 @@ impl Relation {
     }
 }
 
-/// Rejects non-equality conditions in outer joins that cannot support them. A stream record is reported as unmatched
-/// only when its window closes, and by then the records it was compared with are gone.
+/// Rejects non-equality conditions in full joins and in stream-stream outer joins. A stream record is emitted as
+/// unmatched only when its join window closes, and by then the records to evaluate the condition against have been
+/// discarded.
 fn check_extra_condition(join: &Join, strategy: &JoinStrategy) -> Result<()> {
     match (strategy, join.kind) {
         (JoinStrategy::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {

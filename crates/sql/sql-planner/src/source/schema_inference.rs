@@ -55,7 +55,8 @@ pub(crate) struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// Adds the columns of the schema, if the statement declares none for this side and there is a schema.
+    /// Appends the columns that the subject's schema defines. Adds nothing if there is no schema, or if the statement
+    /// already declares columns for this part of the record (key or value).
     pub(super) fn infer_columns(&self, columns: &mut Vec<DeclaredColumn>) -> Result<()> {
         let role = if self.side == KeyOrValue::Key { Role::Key } else { Role::Value };
         let (option, has_id) = (self.id_option(), self.options.text(self.id_option()).is_some());
@@ -78,7 +79,8 @@ impl Subject<'_> {
                         format!("column {name} of the key schema conflicts with an existing column; {fix}"),
                     );
                 }
-                // Values often repeat their key; the column is then read from the key.
+                // Skip a value field whose name is already taken. Values often contain a copy of the key, and that
+                // column is read from the key instead.
                 (false, KeyOrValue::Value) => {}
             }
         }
@@ -86,8 +88,9 @@ impl Subject<'_> {
         Ok(())
     }
 
-    /// Converts a schema's type to columns. A key is one column, except in Protobuf. A value has one column per field,
-    /// unless it is unwrapped.
+    /// Converts a schema's type to columns. A key schema becomes a single `ROWKEY` column, unless the format is
+    /// Protobuf. A value schema becomes one column per field, or a single `ROWVAL` column if `WRAP_SINGLE_VALUE` is
+    /// false.
     fn columns(&self, ty: Type) -> Result<Vec<(String, Type)>> {
         let is_unwrapped =
             self.options.text("WRAP_SINGLE_VALUE").is_some_and(|text| text.eq_ignore_ascii_case("false"));
@@ -105,7 +108,7 @@ impl Subject<'_> {
         }
     }
 
-    /// Rejects a query whose results do not match the schema ID that the statement specifies.
+    /// Fails if the statement specifies a schema ID and the query's result columns do not match that schema.
     pub(crate) fn check_matches_schema(&self, layout: &Layout) -> Result<()> {
         let option = self.id_option();
         let Some(codec) = self.options.text(option).map(|_| self.codec()).transpose()?.flatten() else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! Runs a SQL query over the topics of the streams library's benchmark, in the same way as that benchmark's
-//! applications.
+//! Runs a SQL query as an application of the streams library's benchmark. The query uses the same topics and is run in
+//! the same way as the benchmark's own applications.
 
 use crate::node::message_error;
 use sql_planner::{Catalog, StatementOutcome};

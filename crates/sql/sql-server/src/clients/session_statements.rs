@@ -65,7 +65,8 @@ impl<'a> StatementWords<'a> {
             ("RESET", _) => "RESET",
             ("UNLISTEN", _) => "UNLISTEN",
             ("LISTEN", _) => "LISTEN",
-            // Thalweg's own property names are quoted.
+            // A `SET` with a quoted name sets one of Thalweg's own properties, so only unquoted names are handled as
+            // Postgres settings.
             ("SET", name) if !name.starts_with('\'') => "SET",
             _ => return None,
         })
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn statement_timeout_has_postgres_units() {
+    fn statement_timeout_is_parsed_with_postgres_units() {
         let millis =
             |text| super::parse_timeout(&StatementWords::new(text).timeout()?).map(|timeout| timeout.as_millis());
         assert_eq!(millis("SET statement_timeout = '5s'"), Some(5_000));

@@ -37,7 +37,7 @@ pub(super) fn pg_type_of(ty: &Type) -> PgType {
         Type::Bytes => PgType::BYTEA,
         Type::Date => PgType::DATE,
         Type::Time => PgType::TIME,
-        // A timestamp is an instant, not a local time.
+        // Map to `timestamptz`, because a Thalweg SQL timestamp is an absolute instant rather than a local time.
         Type::Timestamp => PgType::TIMESTAMPTZ,
         Type::Array(_) | Type::Map(..) | Type::Struct(_) => PgType::JSON,
         Type::String | Type::Null => PgType::TEXT,
@@ -101,11 +101,11 @@ impl Sink for Rows<'_> {
 
 /// How a query is executed.
 enum QueryExecution {
-    /// With Thalweg's SQL, returning these columns.
+    /// The query runs in Thalweg's SQL engine and returns the given columns.
     Native(Arc<TransientQuery>, Vec<Column>),
     /// The query has no `FROM` clause and is already evaluated.
     Row(Table),
-    /// In the Postgres dialect.
+    /// The query is evaluated in the Postgres dialect against the given catalog.
     Postgres(Query, Rc<Catalog>),
 }
 
@@ -114,7 +114,7 @@ enum QueryExecution {
 pub(super) enum CatalogVersion {
     /// The version number of the engine's declarations.
     Engine(u64),
-    /// The declaration statements, in a process that has no engine.
+    /// The text of the session's declaration statements. Used as the version when the process has no engine.
     Local(Vec<String>),
 }
 
@@ -159,7 +159,8 @@ impl Client {
             Ok(query) if query.scans().is_empty() || text.contains('"') => {
                 return Ok(QueryExecution::Postgres(query, catalog));
             }
-            // Syntax errors and unknown tables may still be valid in Thalweg's grammar or refer to undeclared topics.
+            // Return Postgres errors immediately, except for syntax errors (42601) and unknown tables (42P01). Those
+            // queries may still succeed in Thalweg's SQL, which has a different grammar and can read undeclared topics.
             Err(err) if !matches!(err.code, "42601" | "42P01") => return Err(err.into()),
             other => other,
         };

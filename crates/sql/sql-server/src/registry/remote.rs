@@ -18,7 +18,8 @@ use std::error::Error;
 use std::sync::Arc;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// Maximum number of direct and transitive references of a schema. Also terminates reference cycles.
+/// Maximum number of direct and transitive references of a schema. The limit also prevents endless fetching when
+/// references form a cycle.
 const MAX_REFERENCES: usize = 100;
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn schema_and_references_are_cached_but_failures_are_not() {
+    fn fetched_schemas_are_cached_but_failed_fetches_are_retried() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("the listener should bind");
         let url = format!("http://{}/sr/", listener.local_addr().expect("the listener should have an address"));
         let config = |name: &str| (name == "basic.auth.user.info").then(|| "a:b".to_owned());

@@ -30,12 +30,13 @@ pub(super) struct Rows {
     buffer: String,
     count: usize,
     sender: BodySender,
-    /// Notified when the first rows are sent, or with the error if the query fails before that.
+    /// Receives `Ok` when the first rows are sent, or the error if the query fails before sending any.
     on_start: Option<QueryStartSender>,
 }
 
 impl Rows {
-    /// Creates a row writer with the result header buffered, and the response whose body it writes.
+    /// Creates a row writer and the HTTP response whose body the writer fills. The result header is already in the
+    /// writer's buffer.
     pub(super) fn new(
         output_format: RowOutputFormat,
         columns: &[(String, Type)],
@@ -96,8 +97,8 @@ impl Rows {
         self.flush().await
     }
 
-    /// Ends the response according to the query's outcome. An error before the first row is returned instead of the
-    /// response.
+    /// Finishes the response with the query's outcome. If the query failed before anything was sent, the error goes to
+    /// `on_start` and replaces the whole response. A later error is appended to the body.
     pub(super) async fn finish(&mut self, result: Result<(), Error>, limit_reached: bool) -> Result<(), Error> {
         let last = match result {
             Err(error) => {
@@ -134,7 +135,7 @@ impl Sink for Rows {
 
     async fn flush(&mut self) -> Result<(), Error> {
         if let Some(on_start) = self.on_start.take() {
-            // A disconnected client is detected when the rows are sent.
+            // Ignore the error if the client has disconnected, because sending the rows below detects the disconnect.
             drop(on_start.send(Ok(())));
         }
         let chunk = std::mem::take(&mut self.buffer);

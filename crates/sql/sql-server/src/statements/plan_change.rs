@@ -144,7 +144,8 @@ fn authorize(stored: &StoredState, permissions: &Permissions, decision: &Planned
     decision.topic_to_delete.iter().try_for_each(|topic| permissions.require(Operation::Delete, Resource::topic(topic)))
 }
 
-/// Rejects a change that takes its user above [`USER_BYTES_MAX`], unless the user has ALTER on the cluster.
+/// Rejects a change that would make the total size of the user's stored definitions exceed [`USER_BYTES_MAX`]. Users
+/// with ALTER on the cluster are exempt.
 fn check_quota(before: &StoredState, after: &StoredState, permissions: &Permissions) -> Result<(), Error> {
     let principal = &permissions.user.principal;
     if after.bytes_owned_by(principal) <= before.bytes_owned_by(principal).max(USER_BYTES_MAX) {
@@ -155,7 +156,8 @@ fn check_quota(before: &StoredState, after: &StoredState, permissions: &Permissi
     })
 }
 
-/// Returns the records that name the owner of new sources and types, and remove the owner of dropped ones.
+/// Returns the command topic records that store the owner of each new source or type, and delete the owner of each
+/// dropped one.
 fn ownership_records(stored: &StoredState, permissions: Option<&Permissions>, records: &[Record]) -> Vec<Record> {
     let owner = |(key, value): &Record| match value {
         Some(_) if !stored.contains(key) => Some((format!("owner/{key}"), Some(permissions?.user.principal.clone()))),
@@ -208,8 +210,8 @@ fn plan_query_control(
     Ok(PlannedChange::new(matching.iter().map(record).collect(), number, command, message))
 }
 
-/// Completes an alter or drop. Dropping a stream or table also terminates the query that created it, and fails if other
-/// queries use it.
+/// Plans the remaining effects of an `ALTER` or `DROP` statement. Dropping a stream or table also terminates the query
+/// that created it. Fails if other queries use the dropped stream or table.
 fn plan_alter_or_drop(
     stored: &StoredState,
     before: &Catalog,

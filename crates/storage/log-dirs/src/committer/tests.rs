@@ -48,7 +48,7 @@ fn queued_members_are_committed_before_close() {
 }
 
 #[test]
-fn has_waiters_only_while_request_waits_for_next_commit() {
+fn has_waiters_is_true_only_while_a_request_waits_for_the_next_commit() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue_background(Arc::clone(&member) as Arc<dyn Commit>);
     assert!(!committer.has_waiters());
@@ -68,7 +68,7 @@ fn failed_sync_is_never_retried() {
     committer.close();
     let fail_once = |_: &[PendingLogSync]| {
         *syncs.lock() += 1;
-        // A second sync would succeed, as it does in the kernel.
+        // Fail only the first sync. This imitates the kernel, which reports success when a failed sync is retried.
         if *syncs.lock() == 1 {
             committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
             Err(disk_error())
@@ -83,7 +83,7 @@ fn failed_sync_is_never_retried() {
 }
 
 #[test]
-fn round_fails_if_log_dir_fails_concurrently() {
+fn commit_round_fails_if_log_dir_fails_during_the_round() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
     let mut round = committer.start_commit().expect("a member should be queued");
@@ -137,7 +137,7 @@ fn deferred_member_is_committed_at_deadline_and_not_earlier() {
 }
 
 #[test]
-fn deferred_member_is_committed_on_close_and_fails_on_error() {
+fn deferred_commit_runs_on_close_unless_log_dir_has_failed() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn Commit>);
     committer.close();
@@ -150,7 +150,7 @@ fn deferred_member_is_committed_on_close_and_fails_on_error() {
 }
 
 #[test]
-fn only_latest_timer_fires_at_its_time_or_on_close() {
+fn new_timer_replaces_previous_timer_of_same_member() {
     let clock = Arc::new(ManualClock::default());
     let (committer, member) = (Committer::new(Arc::clone(&clock) as Arc<dyn Clock>), Arc::new(Member::default()));
     let remind = |millis| committer.set_timer(clock.monotonic().plus_millis(millis), Arc::clone(&member) as _);
@@ -168,7 +168,7 @@ fn only_latest_timer_fires_at_its_time_or_on_close() {
 }
 
 #[test]
-fn caller_commits_inline_only_if_idle_and_disk_is_fast() {
+fn inline_commit_requires_idle_committer_and_fast_previous_round() {
     let clock = Arc::new(ManualClock::default());
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
     let commits_inline = || {

@@ -14,11 +14,12 @@ const SLOT_BYTES: usize = 16;
 const INITIAL_SLOTS: usize = 1 << 10;
 /// Number of keys that are inserted or looked up as one batch.
 const KEYS_PER_BATCH: usize = 64;
-/// Maximum distance of an offset from the first offset, relative to which offsets are stored.
+/// Maximum distance between an offset in the key map and the map's base offset. Offsets are stored relative to the base
+/// offset in 40 bits.
 const OFFSETS_MAX: i64 = (1 << 40) - 2;
 
-/// A hash table slot: the 64 high bits of the hash, 24 more bits of it, and the relative offset plus one. An empty slot
-/// is all zeros.
+/// A hash table slot. It stores 88 bits of the key's hash (64 in `high` and 24 in `low`) and the record's relative
+/// offset plus one. Adding one lets an all-zero slot mean "empty".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Slot {
     high: u64,
@@ -106,7 +107,7 @@ impl KeyMap {
         KeyLookup(self.slot_for(key, 0), offset)
     }
 
-    /// Returns, for each record, whether it is the latest of its key as far as the map knows.
+    /// Returns, for each record in `lookups`, true unless the map has a later offset for the record's key.
     pub(super) fn are_latest<'a>(&'a self, lookups: &'a [KeyLookup]) -> impl Iterator<Item = bool> + 'a {
         lookups.chunks(KEYS_PER_BATCH).flat_map(|some| {
             prefetch(&self.slots, some.iter().map(|KeyLookup(slot, _)| slot));
@@ -147,8 +148,9 @@ impl KeyMap {
         }
     }
 
-    /// Makes room for one more key and returns whether it fits. The table grows at a load factor of 3/4, because
-    /// lookups in a full table are slow. At its maximum size it fills up to 16/17.
+    /// Makes room for one more key, and returns false if the table is full. The table doubles when it is 3/4 full,
+    /// because lookups slow down as it fills. Once it has reached its maximum size, it accepts keys until it is 16/17
+    /// full.
     fn try_reserve_slot(&mut self) -> bool {
         let is_largest = self.slots.len() == self.max_slots;
         if (self.keys + 1) * 4 <= self.slots.len() * 3 {
@@ -178,14 +180,14 @@ impl KeyMap {
     }
 }
 
-/// Prefetches the home slots of these keys. The reads are independent, so together they take little longer than one
-/// cache miss, and the following lookups hit the cache.
+/// Loads the slot where each key's probe starts into the CPU cache, so that the following lookups hit the cache. The
+/// loads are independent of each other, so together they take little longer than one cache miss.
 fn prefetch<'a>(slots: &[Slot], target: impl Iterator<Item = &'a Slot>) {
     let read = target.fold(0, |read, slot| read ^ slots[ideal_index(*slot, slots.len())].low);
     std::hint::black_box(read);
 }
 
-/// Returns the preferred index of a slot.
+/// Returns the index at which probing for `slot` starts, in a table of `len` slots.
 fn ideal_index(slot: Slot, len: usize) -> usize {
     ((u128::from(slot.high) * len as u128) >> 64) as usize
 }
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn latest_offset_bitmap_matches_map() {
+    fn latest_offset_bitmap_agrees_with_key_map_lookups() {
         let (first, mut rng) = (Offset(1_000), SeededRng::new(5));
         let mut map = KeyMap::new(first, 1 << 20, (3, 4));
         let keys: Vec<[u8; 1]> = (0..3_000).map(|_| [rng.below(200) as u8]).collect();
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn i15_each_key_maps_to_its_latest_offset() {
+    fn each_key_maps_to_its_latest_offset() {
         let mut rng = SeededRng::new(1);
         for bytes_max in [16 * 300, 1 << 20] {
             let mut map = KeyMap::new(Offset(1_000), bytes_max, (rng.next_u64(), rng.next_u64()));
@@ -285,7 +287,8 @@ mod tests {
         assert!(!put(&mut KeyMap::new(Offset(0), 1 << 20, (1, 2)), b"far away", Offset(1 << 41)));
     }
 
-    /// Forces collisions: keys with the same home slot, and keys that differ only in the last bits of their hash.
+    /// Forces two kinds of collision: keys whose probes start at the same index, and keys whose hashes differ only in
+    /// the last bits.
     #[test]
     fn colliding_keys_are_distinguished() {
         let mut slots = vec![Slot::default(); 64];

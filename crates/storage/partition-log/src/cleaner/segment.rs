@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
-/// Write buffer size in bytes. The disk writes a buffer in one piece, and a producer's sync waits for at most one
-/// buffer. With 1 MiB, the p99 sync latency doubled.
+/// Size of the write buffer in bytes. The disk writes each buffer as one operation, so a producer's sync may have to
+/// wait for one buffer. A 1 MiB buffer doubled the p99 sync latency.
 const BUFFER: usize = 128 << 10;
 
 /// File suffixes of a segment, with the log file first.
@@ -62,7 +62,7 @@ impl<'a> NewSegment<'a> {
         })
     }
 
-    /// Adds what `put` appends to the buffer, which must be one batch or nothing.
+    /// Adds a batch to the segment. `put` must append either exactly one batch or nothing to the write buffer.
     pub(super) fn add(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), DiskError> {
         let from = self.buffer.len();
         put(&mut self.buffer);
@@ -122,9 +122,9 @@ impl<'a> NewSegment<'a> {
         self.throttle.before_disk_io();
         let log = path(&self.dir, self.base, "log");
         self.file.sync_data().map_err(DiskError::context("sync", &log))?;
-        // Only consumers that start from the beginning read compacted records, so these should not evict recent ones
-        // from the page cache. Advise only after the sync; earlier advice would start a write for each buffer, which
-        // delays producers.
+        // Evict the new segment from the page cache so that it does not displace recent records; only consumers that
+        // start from the beginning will read it. Do this only after the sync, because evicting earlier would start a
+        // disk write for each buffer and delay producers.
         self.file.evict_from_cache(0, usize::try_from(self.written_bytes).unwrap_or(usize::MAX));
         let files = [("index", &self.offsets), ("timeindex", &self.time_index), ("txnindex", &self.aborted)];
         for (suffix, bytes) in files.into_iter().filter(|(suffix, bytes)| *suffix != "txnindex" || !bytes.is_empty()) {

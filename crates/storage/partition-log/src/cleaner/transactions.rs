@@ -42,8 +42,10 @@ impl CleanerTxnState {
         false
     }
 
-    /// Processes a commit or abort marker. Returns whether it is obsolete because no batch of its transaction remains,
-    /// and the aborted transaction index entry to retain if batches do remain.
+    /// Processes a commit or abort marker and returns two values:
+    ///
+    /// - Whether the marker is obsolete, because no batch of its transaction remains.
+    /// - The aborted transaction index entry to retain, if the transaction was aborted and some of its batches remain.
     pub(super) fn on_marker(&mut self, header: &BatchHeader, commits: bool) -> (bool, Option<TxnEntry>) {
         self.advance(header.last_offset());
         if commits {

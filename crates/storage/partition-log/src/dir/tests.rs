@@ -22,7 +22,7 @@ fn meta_properties_round_trip() {
 }
 
 #[test]
-fn log_dir_is_locked_and_clean_marker_lasts_one_run() {
+fn clean_shutdown_marker_is_reported_on_open_until_log_dir_is_marked_in_use() {
     let (disk, _) = formatted_disk();
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     assert_eq!(state.clean_shutdown, None);
@@ -53,7 +53,7 @@ fn partition_directory_names_match_kafka() {
 }
 
 #[test]
-fn deleted_partition_directory_is_renamed() {
+fn directory_renamed_with_delete_suffix_is_parsed_as_deleted_partition() {
     let (disk, _) = formatted_disk();
     let (dir, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     disk.create_dir(Path::new("/d/t-0")).unwrap();
@@ -85,7 +85,7 @@ fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
 
 /// The root directory of a new ext4 volume contains `lost+found`.
 #[test]
-fn directory_with_only_lost_and_found_is_blank() {
+fn directory_with_only_lost_and_found_counts_as_empty() {
     let disk = FaultyMemDisk::new(1);
     let volume = Path::new("/volume");
     assert!(is_empty_dir(&disk, volume).unwrap(), "a missing directory should count as empty");

@@ -24,7 +24,8 @@ struct FileState {
     file: Option<Arc<dyn DiskFile>>,
     /// Number of live [`SegmentReader`]s.
     readers: usize,
-    /// Whether the last reader must close the file.
+    /// Whether [`OpenFile::close`] was called while readers remained. If so, the file is closed when the last reader is
+    /// dropped.
     is_closing: bool,
 }
 
@@ -36,8 +37,8 @@ impl OpenFile {
         Arc::new(OpenFile { state: Mutex::new(slot), was_accessed: AtomicBool::new(true) })
     }
 
-    /// Returns the file if it is open. Hold the result for only one system call, because it keeps the descriptor open
-    /// even if the file is closed or revoked.
+    /// Returns the file if it is open. Hold the returned handle for only one system call, because it keeps the
+    /// descriptor open even after [`OpenFile::close`] or [`OpenFile::force_close`].
     #[must_use]
     pub fn get(&self) -> Option<Arc<dyn DiskFile>> {
         if !self.was_accessed.load(Ordering::Relaxed) {
@@ -90,14 +91,14 @@ impl OpenFile {
         self.was_accessed.swap(false, Ordering::Relaxed)
     }
 
-    /// Locks the slot. Poisoning is ignored, because the guarded state is always consistent.
+    /// Locks the file's state. Mutex poisoning is ignored, because the state is always consistent.
     fn state(&self) -> MutexGuard<'_, FileState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A reader of a segment, such as a connection with a partially sent response. Keeps the file open until the segment is
-/// removed.
+/// A handle for reading a segment, held for example by a connection that has sent part of a response. The handle keeps
+/// the file open unless the segment is removed.
 #[derive(Debug)]
 pub struct SegmentReader {
     file: Arc<OpenFile>,
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn closed_file_stays_open_for_readers() {
+    fn close_is_deferred_until_last_reader_is_dropped() {
         let (file, descriptor) = shared_file();
         let reader = file.read().unwrap();
         let another = reader.clone();

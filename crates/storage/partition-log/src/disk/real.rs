@@ -19,19 +19,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 use types::Timestamp;
 
-/// Target size of one write system call. Larger writes to the page cache gain little, and need large folios that a
-/// virtual machine often must first reclaim from its host, at ten times the CPU cost.
+/// Target size of one write system call. Larger writes are barely faster, and they make the page cache allocate large
+/// folios (contiguous groups of pages). A virtual machine must often obtain that memory from its host first, at ten
+/// times the CPU cost.
 const WRITE_SLICE_BYTES: usize = 256 * 1024;
 /// Size of the largest page cache folio on Linux with 4 KiB pages.
 const MAX_FOLIO_BYTES: u64 = 2 << 20;
 
-/// Distance between page cache probes if `cachestat` is unavailable. The kernel reads ahead and evicts in larger units.
-/// One probe takes 0.2 to 0.5 us.
+/// Distance in bytes between the positions that are probed to check whether a range is cached, when `cachestat` is
+/// unavailable. This spacing is fine enough because the kernel reads ahead and evicts in larger units. One probe takes
+/// 0.2 to 0.5 µs.
 const PROBE_BYTES: usize = 32 * 1024;
 
 /// Maximum number of open segments, regardless of the descriptor limit. Each costs the kernel a few hundred bytes.
 const SEGMENTS_OPEN_MAX: u64 = 16_384;
-/// Minimum limit on open segments, so that a node keeps working with a very low descriptor limit.
+/// Lower bound on the number of segment files that may be open at once, so that a node keeps working even with a very
+/// low file descriptor limit.
 const SEGMENTS_OPEN_MIN: u64 = 16;
 
 /// Raises the process's file descriptor limit to the hard limit, and returns how many descriptors segments may use.
@@ -52,8 +55,8 @@ pub fn segments_open_max() -> usize {
 /// The operating system's file system.
 #[derive(Debug, Default)]
 pub struct RealDisk {
-    /// For each directory passed to [`Disk::track_write_errors`], a descriptor opened before the first write, through
-    /// which its file system is synced.
+    /// An open descriptor for each directory passed to [`Disk::track_write_errors`]. The descriptor is opened before
+    /// the first write and is used to sync the directory's file system, so that no write error is missed.
     sync_descriptors: Mutex<BTreeMap<PathBuf, Arc<File>>>,
 }
 
@@ -130,8 +133,8 @@ impl DiskFile for RealFile {
         rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
     }
 
-    /// `cachestat` also counts pages that are still being read. The pages of a range arrive in order, so probing the
-    /// last byte is enough.
+    /// `cachestat` also counts pages that are still being read from disk, so an additional probe must confirm that the
+    /// data has arrived. Pages arrive in order, so probing the last byte of the range is enough.
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         let end = position + len as u64;
         match cachestat::is_cached(&self.0, position, len) {
@@ -140,9 +143,9 @@ impl DiskFile for RealFile {
         }
     }
 
-    /// Sending the range to `/dev/null` waits for its pages without copying them. The kernel detects a sequential
-    /// reader and reads ahead in large folios, whereas `POSIX_FADV_WILLNEED` would read single pages at several times
-    /// the CPU cost.
+    /// Loads the range by sending it to `/dev/null`, which waits for its pages without copying them. The kernel treats
+    /// this as a sequential read and reads ahead in large folios. `POSIX_FADV_WILLNEED` would instead read single
+    /// pages, at several times the CPU cost.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
         let nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         let (mut at, mut left) = (position, len);
@@ -164,10 +167,11 @@ impl DiskFile for RealFile {
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {
-        // The kernel drops only whole folios, so the last folio of the previous range is still cached.
+        // Extend the range back to the previous folio boundary. The kernel drops only whole folios, so evicting the
+        // preceding range left the folio that spans both ranges in the cache.
         let before = position % MAX_FOLIO_BYTES;
         let len = NonZeroU64::new(before + len as u64);
-        // This is only advice: anything that stays cached is evicted later.
+        // Ignore errors, because `fadvise` is only a hint. The kernel eventually evicts any pages that stay cached.
         let _advice = len.map(|len| rustix::fs::fadvise(&self.0, position - before, Some(len), Advice::DontNeed));
     }
 
@@ -176,9 +180,9 @@ impl DiskFile for RealFile {
     }
 }
 
-/// Returns how many of the `left` bytes at `position` to write in one system call. A slice ends at a file position that
-/// is a multiple of [`WRITE_SLICE_BYTES`], so that the page cache can store it in one folio. A short head or tail is merged
-/// into the adjacent slice.
+/// Returns how many of the `left` remaining bytes to write at `position` in one system call. Each write ends at a file
+/// position that is a multiple of [`WRITE_SLICE_BYTES`], so that the page cache can store it in one folio. If the first
+/// or last piece would be short, it is merged with its neighbor.
 fn slice_len(position: u64, left: usize) -> usize {
     let into = usize::try_from(position % WRITE_SLICE_BYTES as u64)
         .expect("the remainder should be less than WRITE_SLICE_BYTES");
@@ -191,8 +195,8 @@ impl RealFile {
     fn is_cached_at(&self, position: u64) -> bool {
         let mut byte = [0];
         let mut iovecs = [IoSliceMut::new(&mut byte)];
-        // Treat an unsupported file system, an interruption or an error as readable; the actual read reveals any
-        // problem.
+        // If the probe is unsupported by the file system, is interrupted or fails, report the byte as cached. The
+        // actual read will surface any real error.
         !matches!(
             rustix::io::preadv2(&self.0, &mut iovecs, position, ReadWriteFlags::NOWAIT),
             Err(rustix::io::Errno::AGAIN)

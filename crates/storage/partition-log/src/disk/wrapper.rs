@@ -1,7 +1,9 @@
-//! Decorator traits for disks and files: a wrapper overrides some methods and delegates the rest to its target.
+//! Decorator traits for disks and files. A wrapper overrides some methods and delegates all other methods to the disk
+//! or file that it wraps.
 //!
-//! Methods that [`Disk`] composes from other calls also go through the wrapper, so they cannot bypass its overrides.
-//! Opening a segment, reading a whole file and replacing a file all use the wrapper's `open`.
+//! Some [`Disk`] methods are built from other methods, and those inner calls also go through the wrapper so that they
+//! cannot bypass its overrides. For example, opening a segment, reading a whole file and replacing a file all use the
+//! wrapper's `open`.
 
 use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, SegmentReader, new_segment_reader};
 use std::fmt::Debug;
@@ -31,11 +33,11 @@ pub trait DiskWrapper: Send + Sync + Debug {
     fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
         self.target().list(path)
     }
-    /// Delegates to the target by default, bypassing this wrapper's `list`.
+    /// Delegates to the wrapped disk by default. Overriding this wrapper's `list` does not affect this method.
     fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
         self.target().names(path)
     }
-    /// Delegates to the target by default, bypassing this wrapper's `open`.
+    /// Delegates to the wrapped disk by default. Overriding this wrapper's `open` does not affect this method.
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.target().file_len(path)
     }

@@ -38,7 +38,7 @@ fn assigning_epoch_drops_conflicting_entries() {
 }
 
 #[test]
-fn truncation_keeps_the_covering_epoch() {
+fn truncate_from_start_keeps_epoch_that_contains_new_start_offset() {
     let mut epochs = epochs(&[(1, 0), (3, 10), (6, 20)]);
     assert!(epochs.truncate_from_start(Offset(15)));
     assert_eq!(epochs.entries()[0], EpochEntry { epoch: LeaderEpoch(3), start: Offset(15) });

@@ -15,7 +15,7 @@ fn index(disk: &FaultyMemDisk, path: &Path) -> Index<OffsetEntry> {
 }
 
 #[test]
-fn lookups_in_any_order_find_floor_entry() {
+fn floor_lookup_returns_correct_entry_regardless_of_lookup_order() {
     let (disk, path) = (FaultyMemDisk::new(1), PathBuf::from("/d/i"));
     let mut index = index(&disk, &path);
     let up = 0..=ENTRIES;

@@ -1,8 +1,8 @@
-//! The log's side of compaction: selects what can be compacted and swaps in the new segments. The rewriting itself is
-//! in [`crate::cleaner`].
+//! The log's part in compaction: selects the segments to compact and swaps in their replacements. The rewriting itself
+//! is in [`crate::cleaner`].
 //!
-//! Files are renamed in an order that both `swap` and Apache Kafka can recover from: after any crash, either the old
-//! segments or the new one is in effect.
+//! Files are renamed in an order that both the `swap` module and Apache Kafka can recover from. After a crash at any
+//! step, the log contains either the old segments or their replacement.
 
 use super::{Log, SWAP_SUFFIX};
 use crate::cleaner::{CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SUFFIXES, SourceSegment};
@@ -129,8 +129,8 @@ impl Log {
         }))
     }
 
-    /// Returns whether a plan's files may be gone, because retention deleted the first segments or the log was
-    /// truncated.
+    /// Returns whether a compaction plan is out of date, because retention has deleted the first segments or the log
+    /// has been truncated since the plan was made.
     #[must_use]
     pub fn is_plan_stale(&self, plan: &CleaningPlan) -> bool {
         let first = self.segments.first().map(|segment| segment.base);
@@ -159,7 +159,8 @@ impl Log {
         let to = self.segments.partition_point(|segment| segment.base < new.end);
         let expected = plan.sources.iter().filter(|source| (new.base..new.end).contains(&source.base));
         let found = self.segments[from..to].iter().map(|segment| segment.base);
-        // Retention may have deleted the first segments, or truncation to the leader's log may have removed the last.
+        // Check that the source segments are unchanged. Since the plan was made, retention may have deleted the oldest
+        // of them, or a follower truncation may have removed the newest.
         if plan.truncation_count != self.truncation_count
             || self.offline.is_some()
             || !expected.map(|source| source.base).eq(found)
@@ -178,17 +179,20 @@ impl Log {
             for suffix in SUFFIXES {
                 paths.extend(self.rename_deleted(self.partition_dir.file(segment.base, suffix))?);
             }
-            // The first segment's producer snapshot is kept for the new segment.
+            // Delete the producer snapshot of every replaced segment except the first. The new segment has the same
+            // base offset as the first and reuses its snapshot.
             if segment.base > new.base {
                 paths.extend(self.rename_deleted(self.partition_dir.file(segment.base, SNAPSHOT))?);
             }
         }
         if old.len() > 1 {
-            // The old segments must not reappear after a crash once the new one has its final name.
+            // Sync the directory before giving the new segment its final name, so that the old segments cannot reappear
+            // next to it after a crash.
             self.sync_names()?;
         }
-        // An index without `.swap` next to a log file that still has it is treated as an old segment's. Most indexes
-        // can be rebuilt.
+        // Remove `.swap` from the log file before the indexes. If an index lost the suffix first, crash recovery would
+        // delete it as belonging to an old segment. Most indexes can be rebuilt, but the transaction index cannot, so
+        // sync in between if there is one.
         self.change_suffixes(new.base, &SUFFIXES[..1], SWAP_SUFFIX, "")?;
         if new.has_aborted {
             self.sync_names()?;

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use types::Offset;
 
-/// Suffixes of files that only an interrupted operation leaves. See also `swap`.
+/// File suffixes that are found at startup only if an operation was interrupted. Files ending in `.swap` are handled by
+/// the `swap` module.
 const TEMP_SUFFIXES: &[&str] = &["deleted", "cleaned", "tmp"];
 
 /// The segment and index files in a partition directory, with their sizes.
@@ -20,7 +21,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Returns the segments, with empty indexes.
+    /// Returns a [`Segment`] for each log file in the listing. The segments' indexes are not loaded yet.
     pub(super) fn segments(&self) -> Vec<Segment> {
         let has_aborted = |base: Offset| self.other_file_sizes.contains_key(&(base, "txnindex".to_owned()));
         let segment = |(base, size): (&Offset, &u64)| {

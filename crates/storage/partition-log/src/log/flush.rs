@@ -27,8 +27,11 @@ impl Log {
         WriteAheadKey { dir_name: Arc::clone(self.partition_dir.name()), topic_id }
     }
 
-    /// Returns the writes and directories to sync to make the log durable up to its end offset, or `None` if it already
-    /// is. Clears the dirty flags, since a failed sync takes the log directory offline anyway.
+    /// Returns the writes and directories that must be synced to make the log durable up to its end offset, or `None`
+    /// if the log is already durable.
+    ///
+    /// The dirty flags are cleared immediately. They never need to be restored, because a failed sync takes the log
+    /// directory offline.
     ///
     /// # Errors
     ///
@@ -66,8 +69,8 @@ impl Log {
     /// been truncated or gone offline.
     #[must_use]
     pub fn durable_end(&self, ticket: &PendingLogSync) -> Option<Offset> {
-        // The kernel reports a write error only once, so one of the log's own syncs may have received it instead of the
-        // commit.
+        // Do not trust a successful commit if the log is offline. The kernel reports a write error only once, so a sync
+        // made by the log itself may have received the error that the commit missed.
         (ticket.truncation_count == self.truncation_count && self.offline.is_none()).then_some(ticket.end_offset)
     }
 
@@ -120,7 +123,8 @@ impl Log {
         if has_pending_rename {
             files.push(self.epochs.write_temp_file(disk.as_ref(), &self.partition_dir.path())?);
         }
-        // Leave the directory dirty flags set: a concurrent commit must not rely on a sync that has not happened yet.
+        // Do not clear the directory's dirty flags here. The flush has not synced the directory yet, so a concurrent
+        // commit must still sync the directory itself.
         let mut dirs = vec![self.partition_dir.path()];
         if self.dir_is_new {
             dirs.push(self.partition_dir.log_dir().to_path_buf());
@@ -140,7 +144,8 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn rename_flushed_files(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
-        // A truncation writes a newer leader epoch checkpoint itself.
+        // Skip the rename if the log was truncated during the flush, because the truncation has already written a newer
+        // leader epoch checkpoint.
         if ticket.has_pending_rename && ticket.truncation_count == self.truncation_count {
             crate::LeaderEpochs::rename_temp_file(self.disk.as_ref(), &self.partition_dir.path())?;
         }
@@ -215,8 +220,8 @@ impl Log {
         Ok(())
     }
 
-    /// Records a truncation in the write-ahead file, so that nothing from `position` of the segment at `base` onward is
-    /// replayed.
+    /// Records a truncation in the write-ahead file, so that crash recovery does not restore any data at or after
+    /// `position` in the segment with base offset `base`.
     pub(super) fn record_truncation(&self, base: Offset, position: u64) -> Result<(), DiskError> {
         match &self.wal {
             Some((write_ahead, topic_id)) => write_ahead.record_truncation(&self.wal_key(*topic_id), base, position),

@@ -53,7 +53,8 @@ impl Log {
         });
         let written = self.check_online().and_then(|()| self.write_replicated(&bytes[unwritten]));
         if let Err(AppendError::Offline(error)) = &written {
-            // The log counts batches that are missing from its file, so no commit may report its end as durable.
+            // The log end offset already includes batches that were not written to the file. Mark the segment as
+            // failed, so that no commit reports those batches as durable.
             self.active().segment.mark_write_failed(error.clone());
         }
         written.and(appended)

@@ -10,8 +10,9 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{Offset, Uuid};
 
-/// Marker file kept in the destination directory until the source directory has been renamed. A crash in between leaves
-/// two directories with the same name, and the marker shows that both have all records.
+/// Marker file that stays in the destination directory of a replica move until the source directory has been renamed. A
+/// crash before that rename leaves two directories for the same partition, and the marker shows that the destination is
+/// a complete copy.
 const MOVE_MARKER_FILE: &str = "thalweg.moved";
 
 /// Returns whether the directory is the destination of an unfinished move; see [`Log::write_move_marker`].
@@ -38,8 +39,9 @@ pub fn remove_move_marker(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> 
 }
 
 impl Log {
-    /// Initializes a future replica with the state of producers whose batches it will not receive; see
-    /// [`ProducerStates::before`]. That state is included in all its snapshots, so it survives recovery.
+    /// Initializes a future replica with the state of producers whose batches will not be copied to it; see
+    /// [`ProducerStates::before`]. The inherited state is written to every producer snapshot of this log, so it
+    /// survives recovery.
     pub fn inherit_producers(&mut self, producers: ProducerStates) {
         self.has_unflushed_writes |= !producers.is_empty();
         self.producers = producers;
@@ -55,10 +57,12 @@ impl Log {
         self.disk.replace_atomically(&file, b"").map_err(DiskError::context("write", &file))
     }
 
-    /// Takes over from `old`. `dir` is the new name of this log's directory.
+    /// Makes this future replica's log replace `old` as the partition's log. `dir` is this log's directory after it has
+    /// been renamed.
     ///
-    /// Copies the state that the batches alone do not capture: a log start offset inside a batch, later producer
-    /// activity, and a leader epoch without records. Syncs and compactions started on `old` do not apply to this log.
+    /// Copies the state that cannot be derived from the copied batches: a log start offset that lies inside a batch,
+    /// the producers' latest activity, and a leader epoch that has no records. Syncs and compactions started on `old`
+    /// do not apply to this log.
     ///
     /// # Panics
     ///
@@ -80,8 +84,9 @@ impl Log {
         self.epochs_dirty |= !old.epoch_pending && self.epochs != old.epochs;
         self.epochs.clone_from(&old.epochs);
         self.epoch_pending = old.epoch_pending;
-        // Records copied before they were compacted must be compacted again. If compaction is no longer enabled, this
-        // offset only indicates that the log may have gaps.
+        // Compact the new log from the beginning, because some records may have been copied before the old log
+        // compacted them. If compaction is no longer enabled, keep the old value, which then only shows that the log
+        // may have offset gaps.
         self.first_dirty_offset = if self.config.compact { Offset::ZERO } else { old.first_dirty_offset };
         self.has_unflushed_writes = true;
     }

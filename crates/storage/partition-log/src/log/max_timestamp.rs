@@ -1,8 +1,8 @@
 //! Finds the record with the largest timestamp (KIP-734), ignoring deleted records.
 //!
-//! A segment knows the largest timestamp it ever contained. If the log start offset is inside the segment, that record
-//! may be deleted, so the remaining batch headers are scanned. The scan is cached, so that repeated requests do not
-//! keep the partition busy.
+//! Each segment tracks the largest timestamp that was ever appended to it. If the log start offset is inside a segment,
+//! the record with that timestamp may have been deleted, so the headers of the remaining batches are scanned instead.
+//! The scan result is cached, so that repeated requests do not repeat the scan.
 
 use super::{FoundTimestamp, Log};
 use crate::error::ReadError;

@@ -45,7 +45,8 @@ impl Log {
             dir_is_new: true,
             epochs_dirty: false,
             epoch_pending: false,
-            // An empty log has only directory entries, which its first commit syncs, so a flush has nothing to write.
+            // A new log has no file contents for a flush to write. Only its directory entries need syncing, and the
+            // first commit does that.
             has_unflushed_writes: false,
             needs_close: false,
             unsynced_files: Vec::new(),
@@ -119,8 +120,9 @@ impl Log {
             return Err(corruption_error(log.partition_dir.file(last.base, "log"), last.size, reason));
         }
         if log.log_end < options.log_start {
-            // The log start offset was moved past records that never reached the disk. The recovery point is not above
-            // the log end offset.
+            // The log ends below its start offset, which means that the start offset was advanced past records that
+            // were lost before they reached the disk. No synced data is missing, because the recovery point is not
+            // above the log end offset.
             tally.recovery.truncated_bytes += log.size_bytes();
             log.reset_to_log_start(options.log_start)?;
             log.segments.shrink_to_fit();
@@ -146,7 +148,8 @@ impl Log {
             );
             return Err(corruption_error(options.partition_dir.file(options.log_start, "log"), 0, reason));
         }
-        // Leader epochs and producer state of the previous log must not reappear on the next start.
+        // Remove the producer snapshots and leader epochs left by the log that used to be in this directory, so that
+        // the next startup does not load them.
         for (offset, _) in files.other_file_sizes.keys().filter(|(_, suffix)| suffix == "snapshot") {
             let file = options.partition_dir.file(*offset, "snapshot");
             disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;
@@ -158,13 +161,14 @@ impl Log {
         let last = self.segments.len() - 1;
         for at in 0..self.segments.len() {
             let next = self.segments.get(at + 1).map(|next| next.base);
-            // Includes a segment that ends exactly at the recovery point: its data is synced, but its indexes were
-            // written only when it rolled.
+            // A segment that ends exactly at the recovery point also counts as unflushed. Its records are synced, but
+            // its indexes were written later, when the segment rolled, and may not be.
             let unflushed = !clean && next.is_none_or(|next| next >= self.recovery_point);
             if unflushed {
                 continue;
             }
-            // Only compaction can leave a non-active segment empty.
+            // An empty segment other than the active one indicates corruption, unless compaction may have removed all
+            // its records.
             if let Some(next) = next
                 && self.segments[at].size == 0
                 && !self.may_have_gap_before(next)

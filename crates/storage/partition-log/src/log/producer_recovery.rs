@@ -11,8 +11,8 @@ use types::{Offset, Timestamp};
 impl Log {
     /// Loads the latest valid producer snapshot and replays the batches after it.
     ///
-    /// After a crash, snapshots above `untrusted_from` and aborted transaction entries from that offset on are rebuilt.
-    /// They may not have reached the disk, or may refer to batches that did not.
+    /// After a crash, `untrusted_from` is set. Snapshots above that offset, and aborted transaction index entries at or
+    /// above it, are rebuilt, because they may not have reached the disk or may refer to batches that were lost.
     pub(super) fn load_producers(&mut self, files: &Files, untrusted_from: Option<Offset>) -> Result<(), LogError> {
         let mut from = self.segments[0].base;
         let mut is_found = false;
@@ -25,7 +25,8 @@ impl Log {
                 continue;
             }
             if *offset > self.log_end.min(untrusted_from.unwrap_or(self.log_end)) {
-                // The snapshot may cover truncated batches, whose offsets will be reused.
+                // Remove a snapshot beyond the trusted part of the log. It may describe truncated batches, whose
+                // offsets will be reused.
                 self.remove(&file)?;
                 continue;
             }
@@ -34,8 +35,8 @@ impl Log {
             }
             let bytes = self.disk.read(&file).map_err(DiskError::context("read", &file))?;
             match bytes.as_deref().and_then(ProducerStates::from_snapshot) {
-                // A crash may have torn any snapshot. The log would soon stop needing this one, but `storage verify`
-                // would report it as corrupt.
+                // Remove a snapshot that cannot be parsed, since a crash can leave any snapshot partially written. Even
+                // if the log does not need the file, `storage verify` would report it as corrupt.
                 None => self.remove(&file)?,
                 Some(_) if is_found || *offset < from => {}
                 Some(states) => {
@@ -54,8 +55,8 @@ impl Log {
         if from < self.log_end { self.replay_producers(from, untrusted_from.unwrap_or(self.log_end)) } else { Ok(()) }
     }
 
-    /// Discards aborted transaction entries from `untrusted` on. The index files of later segments are already removed,
-    /// and that of the containing segment is truncated.
+    /// Discards the aborted transaction index entries at or after offset `untrusted`. The index files of later segments
+    /// have already been removed, so only the index of the segment that contains `untrusted` is truncated.
     fn discard_untrusted_aborts(&mut self, untrusted: Offset) -> Result<(), LogError> {
         let first = self.segments.partition_point(|segment| segment.base < untrusted);
         self.segments[first..].iter_mut().for_each(|segment| segment.has_aborted = false);
@@ -70,7 +71,8 @@ impl Log {
         let dir = self.partition_dir.clone();
         let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
         for at in first..self.segments.len() {
-            // Recovery removed this segment's snapshot, which is needed once the earlier segments are deleted.
+            // Rewrite the producer snapshot at this segment's base offset, which recovery removed as untrusted. The
+            // snapshot is needed once the earlier segments are deleted.
             if self.segments[at].base > untrusted_from {
                 self.store_producers(self.segments[at].base)?;
             }
@@ -104,8 +106,9 @@ impl Log {
             }
             self.segments[at].release_resources();
         }
-        // The replayed batches are either below the high watermark or will be above it again; in both cases their
-        // markers apply.
+        // Apply all replayed transaction markers by treating the whole log as being below the high watermark. The
+        // replayed batches are either already below it or will be above it again, and their markers apply in both
+        // cases.
         self.producers.on_high_watermark(self.log_end);
         Ok(())
     }

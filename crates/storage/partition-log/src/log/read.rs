@@ -14,8 +14,8 @@ use types::{LeaderEpoch, Offset, Timestamp};
 /// Temporary name of the topic ID file until it is synced.
 const TOPIC_ID_TEMP_FILE: &str = "partition.metadata.tmp";
 
-/// A range of batches in one segment. As in Kafka, the size limit may cut off the last batch, unless it is also the
-/// first.
+/// A byte range of one segment that contains record batches. As in Kafka, the size limit may cut off the last batch in
+/// the range, but the first batch is always complete.
 #[derive(Clone, Debug)]
 pub struct SegmentSlice {
     /// The segment file, which stays open until it is removed from disk.
@@ -24,8 +24,8 @@ pub struct SegmentSlice {
     pub position: u64,
     /// Length in bytes. 0 if there are no records below the upper bound.
     pub len: usize,
-    /// Position from which this process wrote the file recently. That data is assumed to be in the page cache, which
-    /// saves a system call to check.
+    /// The file position from which the data was recently written by this process. Data from here on is assumed to be
+    /// in the page cache, which saves the system call that would check.
     pub cached_from_position: u64,
 }
 
@@ -65,7 +65,8 @@ impl Log {
             let segment = &mut self.segments[at];
             let found = if from < upper { segment.locate(disk.as_ref(), &self.partition_dir, from)? } else { None };
             let Some(first) = found.filter(|found| found.header.base_offset < upper) else {
-                // The offset may be in a gap that compaction left at the end of a segment.
+                // Continue with the next segment, because `from` may be in an offset gap that compaction left at the
+                // end of this one.
                 if next_base.is_some_and(|base| base < upper) {
                     at += 1;
                     continue;
@@ -169,8 +170,8 @@ impl Log {
         let file = self.segments[at].file(self.disk.as_ref(), &self.partition_dir)?;
         let read = file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log))?;
         let (view, _) = BatchView::parse(&bytes[..read])?;
-        // As in Kafka, the config limits a single record. The whole batch may be larger, and is not held in memory
-        // decompressed.
+        // As in Kafka, `max.decompressed.message.bytes` limits the size of a single record. The whole batch may be
+        // larger, because it is never held in memory fully decompressed.
         view.for_each_timestamp(&mut Scratch::default(), self.config.max_decompressed_bytes, visit)?;
         Ok(())
     }

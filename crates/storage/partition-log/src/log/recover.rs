@@ -35,7 +35,7 @@ pub trait RecoveryListener: Sync {
     fn on_bytes_scanned(&self, bytes: u64);
 }
 
-/// Ignores the progress.
+/// A listener that ignores all progress reports.
 impl RecoveryListener for () {
     fn add_remaining_segments(&self, _change: i64) {}
     fn on_bytes_scanned(&self, _bytes: u64) {}
@@ -69,13 +69,15 @@ impl<'w> RecoveryTracker<'w> {
 }
 
 impl Drop for RecoveryTracker<'_> {
-    /// Subtracts the segments that were truncated, or were not scanned because of an error.
+    /// Removes any unscanned segments from the listener's count of remaining segments. Segments stay unscanned if they
+    /// were removed by truncation or if recovery failed.
     fn drop(&mut self) {
         self.listener.add_remaining_segments(-self.remaining_segments);
     }
 }
 
-/// Scan state of a segment, equivalent to that of a scan from its start up to `position`.
+/// The state of a recovery scan that has reached `position` in a segment. A scan resumed midway has the same state as
+/// one that started at the beginning of the segment.
 struct SegmentScanState {
     segment: Segment,
     position: u64,
@@ -107,8 +109,8 @@ impl Log {
             let Some(end) = self.scan_segment(at, scan, false, tally)? else { break };
             at += 1;
             self.check_no_synced_data_lost(at, end)?;
-            // A later segment can reach the disk before the tail of an earlier one. Only compaction leaves such a gap
-            // on purpose.
+            // After a crash, a segment may exist although the end of the previous segment was lost. If there is an
+            // offset gap that compaction cannot explain, remove all segments after the gap.
             if self.segments.get(at).is_some_and(|next| next.base > end && !self.may_have_gap_before(next.base)) {
                 self.drop_segments_from(at, &mut tally.recovery.truncated_bytes)?;
             }
@@ -121,7 +123,8 @@ impl Log {
         self.config.compact || next <= self.first_dirty_offset
     }
 
-    /// Checks that no synced records are missing, given that the segment before `next` ends at `end`.
+    /// Fails if synced records are missing between `end`, the end offset of the previous segment, and the segment at
+    /// index `next`.
     fn check_no_synced_data_lost(&self, next: usize, end: Offset) -> Result<(), LogError> {
         let next_base = self.segments.get(next).map(|segment| segment.base);
         let is_below =
@@ -244,9 +247,11 @@ impl Log {
         let disk = disk.as_ref();
         let (base, log_path) = (segment.base, self.partition_dir.file(segment.base, "log"));
         let file = segment.file(disk, &self.partition_dir)?;
-        // After a failed sync, the page cache can hold data that a power loss would discard.
+        // Drop the file from the page cache so that recovery reads what is really on disk. After a failed sync, the
+        // cache can hold data that never reached the device.
         file.drop_cache().map_err(DiskError::context("drop the page cache of", &log_path))?;
-        // If the failed sync was for a truncation, the file may now be longer again.
+        // Measure the file again. If the sync after a truncation failed, dropping the cache may have restored the old,
+        // longer length.
         segment.size = segment.size.max(file.len().map_err(DiskError::context("measure", &log_path))?);
         let size = segment.size;
         let as_found = if self.config.disabled_checks.skip_index_rebuild.is_active() {
@@ -275,7 +280,8 @@ impl Log {
                     );
                 }
             };
-            // The CRC does not cover the base offset, so its corruption can be detected only here.
+            // Check the batch's base offset against the expected offset. The CRC does not cover the base offset, so
+            // this is the only way to detect that it is corrupt.
             if !self.is_valid_next_batch(at, &segment, next_offset, &header) {
                 let reason = format!("offset {} follows offset {next_offset}", header.base_offset);
                 return self.handle_corruption(

@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, Offset, Timestamp};
 
-/// Minimum size of the active segment for which rolling it to free space is worthwhile, since a new segment costs
-/// several files.
+/// When DeleteRecords covers the whole active segment, the segment is rolled and deleted only if it has at least this
+/// many bytes. Freeing less space is not worth creating the files of a new segment.
 const MIN_ROLL_BYTES: u64 = 1 << 20;
 
 impl Log {
@@ -57,12 +57,13 @@ impl Log {
             let is_active = at + 1 == self.segments.len();
             let is_below_start = self.is_below_log_start(at);
             let segment = &mut self.segments[at];
-            // Compaction can leave an earlier segment empty. It is deleted when it expires, so it does not block the
-            // segments after it.
+            // Stop at an empty segment only if it is the active one. An older segment that compaction emptied is
+            // deleted when it expires, so that it does not block retention of the segments after it.
             if end > high_watermark || (is_active && segment.size == 0) {
                 break;
             }
-            // As in Kafka, the size limit deletes only segments that fit entirely in the excess.
+            // As in Kafka, `retention.bytes` deletes a segment only if the log exceeds the limit by at least the
+            // segment's size.
             let too_many = surplus > 0 && surplus >= segment.size;
             let too_old = self.config.delete && self.config.retention_ms >= 0 && {
                 let newest = segment.largest_timestamp(disk.as_ref(), &self.partition_dir)?;
@@ -86,8 +87,8 @@ impl Log {
         Ok(self.delete_oldest_segments(dropped)?)
     }
 
-    /// Deletes the segments that are entirely below the log start offset. Kafka instead waits for the next retention
-    /// check and keeps the active segment.
+    /// Deletes the segments that are entirely below the log start offset. Unlike Kafka, which waits for the next
+    /// retention check, this happens immediately and can include the active segment.
     ///
     /// # Errors
     ///
@@ -105,7 +106,7 @@ impl Log {
         }
     }
 
-    /// Deletes the first `count` segments, rolling a new one first if that is all of them.
+    /// Deletes the oldest `count` segments. If that includes the active segment, a new active segment is rolled first.
     fn delete_oldest_segments(&mut self, count: usize) -> Result<Option<Deletion>, DiskError> {
         if count == 0 {
             return Ok(None);
@@ -124,19 +125,20 @@ impl Log {
         }
         let first = self.segments[0].base;
         self.advance_local_start(first);
-        // Do not truncate the epochs up to the log start offset: until that is checkpointed, a crash resets it to the
-        // first segment's base offset. The epochs of tiered records are kept to identify which remote segments belong
-        // to this log.
+        // Remove leader epochs only below the first segment's base offset, even if the log start offset is higher. A
+        // crash before the log start offset is checkpointed would move it back to that base offset. Also keep the
+        // epochs of records in tiered storage, because they identify which remote segments belong to this log.
         let is_shorter = self.epochs.truncate_from_start(first.min(self.log_start()));
-        // Recovery rebuilds unflushed epochs from the batches, which are no longer stored locally.
+        // For a tiered log, also write any unflushed epochs now. Recovery normally rebuilds them from the batches, but
+        // the deleted batches are no longer on local disk.
         if is_shorter || (self.config.tiered && self.epochs_dirty) {
             self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
         }
         Ok(Some(Deletion::for_files(paths, files, self.config.file_delete_delay_ms)))
     }
 
-    /// Syncs the producer snapshot at `first`, unless a flush already has. Once the earlier segments are deleted, it is
-    /// recovery's only record of their batches and open transactions.
+    /// Syncs the producer snapshot at offset `first`, unless a flush has already synced it. Once the segments before
+    /// `first` are deleted, recovery can restore their producer state and open transactions only from this snapshot.
     fn sync_producer_snapshot(&self, first: Offset) -> Result<(), DiskError> {
         if self.producers.is_empty() || first < self.recovery_point {
             return Ok(());

@@ -1,10 +1,16 @@
 //! Completes or rolls back a segment swap that was interrupted in Thalweg's or Apache Kafka's cleaner. An interrupted
 //! segment split in Kafka leaves the same files.
 //!
-//! The cleaner writes and syncs the new files as `.cleaned` and renames them to `.swap`, last segment first. It then
-//! renames the old files to `.deleted`, and finally removes the `.swap` suffix. While a `.cleaned` file exists, the new
-//! files are therefore not in effect. A `.swap` file without one means that the new segment is complete and may be the
-//! only copy. Like Kafka's `LogLoader`, this module deletes the former and swaps in the latter.
+//! The cleaner swaps segments in four steps:
+//!
+//! 1. Write and sync the new files with the `.cleaned` suffix.
+//! 2. Rename them to `.swap`, last segment first.
+//! 3. Rename the old files to `.deleted`.
+//! 4. Remove the `.swap` suffix.
+//!
+//! If a `.cleaned` file still exists, the swap has not taken effect, so the new files are deleted. If only `.swap`
+//! files exist, the new segment is complete and may be the only copy of its records, so the swap is completed. Kafka's
+//! `LogLoader` does the same.
 
 use super::corruption_error;
 use crate::batch_scan::{BadBatch, ScanBuffer};
@@ -51,11 +57,13 @@ pub(super) fn recover_swap(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]
         disk.remove_file(&file).map_err(DiskError::context("remove", &file))
     };
     let sync = || disk.sync_dir(dir).map_err(DiskError::context("sync the directory", dir));
-    // KAFKA-6264: in an incomplete split, the later segments are already renamed to `.swap`.
+    // KAFKA-6264: an interrupted segment split can leave later segments renamed to `.swap` while an earlier one is
+    // still `.cleaned`. Discard the `.swap` files at or above the lowest `.cleaned` base offset.
     let unready = cleaned.iter().map(|file| file.base).min().unwrap_or(Offset(i64::MAX));
     swaps.iter().filter(|file| file.base >= unready).try_for_each(|file| remove(file.name))?;
     swaps.retain(|file| file.base < unready);
-    // The removed `.swap` files must not reappear without the `.cleaned` files that invalidate them.
+    // Make the removal of the `.swap` files durable before removing the `.cleaned` files. If a crash restored only the
+    // `.swap` files, the next startup would treat them as complete.
     sync()?;
     cleaned.iter().try_for_each(|file| remove(file.name))?;
     let mut replaced: Option<(Offset, Offset)> = None;
@@ -70,7 +78,8 @@ pub(super) fn recover_swap(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]
             !has_mark && parse_file_name(name).is_some_and(|(base, _)| base >= from && base < to)
         };
         names.iter().filter(|(name, is_dir)| !is_dir && is_old(name)).try_for_each(|(name, _)| remove(name))?;
-        // An old segment must not reappear after the new one has lost its `.swap` suffix.
+        // Make the removal of the old segments durable before renaming the `.swap` files, so that a crash cannot leave
+        // both the old and the new segments.
         sync()?;
     }
     swaps.sort_by_key(|file| !file.is_log);

@@ -112,7 +112,7 @@ fn appended_records_are_read_across_segments() {
 }
 
 #[test]
-fn read_respects_upper_bound_and_never_splits_first_batch() {
+fn read_returns_whole_first_batch_and_stops_at_upper_bound() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..6 {
@@ -150,7 +150,7 @@ fn cleanly_closed_log_opens_without_scan() {
 }
 
 #[test]
-fn timestamp_lookup_spans_segments() {
+fn timestamp_lookup_finds_records_in_any_segment() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
@@ -169,7 +169,7 @@ fn timestamp_lookup_spans_segments() {
 }
 
 #[test]
-fn retention_by_size_time_and_log_start() {
+fn retention_deletes_segments_by_size_age_and_log_start_offset() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
@@ -196,7 +196,7 @@ fn retention_by_size_time_and_log_start() {
 }
 
 #[test]
-fn truncation_stops_at_batch_boundary() {
+fn truncating_inside_a_batch_removes_the_whole_batch() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
@@ -212,7 +212,7 @@ fn truncation_stops_at_batch_boundary() {
 }
 
 #[test]
-fn torn_tail_is_truncated_and_recovery_is_idempotent() {
+fn recovery_truncates_partially_written_batch_once_and_then_changes_nothing() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..8 {
@@ -244,8 +244,8 @@ fn every_bit_flip_in_last_batch_is_detected() {
     let original = disk.read(&file).unwrap().unwrap();
     let last_batch = original.len() / 2;
     for at in last_batch..original.len() {
-        // The CRC does not cover the base offset and leader epoch. A lower offset is detected by its order; a higher
-        // one cannot be.
+        // Skip the start of the batch header, because the CRC does not cover the base offset or the leader epoch.
+        // Recovery detects a base offset that is too low, but not one that is too high.
         if (last_batch..last_batch + 16).contains(&at) {
             continue;
         }
@@ -323,7 +323,7 @@ fn producer_state_survives_crash() {
 }
 
 #[test]
-fn follower_append_keeps_offsets_and_rejects_gaps() {
+fn follower_append_rejects_batch_that_leaves_an_offset_gap() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     let at = |offset: i64| {
@@ -389,7 +389,8 @@ fn run_until_power_loss(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// After a power loss, all acknowledged records are present in order, and every present record was written.
+    /// After a power loss, the log contains all acknowledged records in order, and contains no record that was never
+    /// appended.
     #[test]
     fn acknowledged_records_survive_power_loss(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u8>()), 1..60)) {
         let (confirmed, end, found) = run_until_power_loss(seed, &steps, true);
@@ -411,7 +412,7 @@ fn negative_control_records_are_lost_without_directory_sync() {
 }
 
 #[test]
-fn failed_sync_is_reported() {
+fn commit_returns_error_when_sync_fails() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     sync(&disk, &mut log);

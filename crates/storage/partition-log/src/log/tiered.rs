@@ -1,7 +1,8 @@
 //! Tiered storage support (KIP-405): records below the first local segment exist only in remote storage.
 //!
 //! The log start offset can be below the local log start offset. Retention deletes a local segment only if tiered
-//! storage holds all of it. The log must be given that offset after each start, and deletes nothing until then.
+//! storage holds all of its records. After each startup, the caller must tell the log how far it has been uploaded;
+//! until then, retention deletes nothing.
 
 use super::Log;
 use crate::disk::{Disk, SegmentReader};
@@ -64,8 +65,9 @@ impl Log {
         self.remote_end_offset
     }
 
-    /// Records that tiered storage holds the log from `from` up to the first local segment, and up to `to`. Advances
-    /// the log start offset if records before `from` are lost.
+    /// Records the offset range that is available in tiered storage: `from` is the start of the remote records that
+    /// lead up to the first local segment, and `to` is the offset up to which the log has been uploaded. If the log
+    /// start offset is below `from`, it is advanced, because the earlier records are lost.
     pub fn set_tiered(&mut self, from: Offset, to: Offset) {
         if self.config.tiered {
             self.tiered_start = self.tiered_start.map(|start| start.max(from)).filter(|start| *start < self.log_start);
@@ -81,7 +83,8 @@ impl Log {
         }
     }
 
-    /// Advances the local log start offset to `first`. For a tiered log, the log start offset stays in tiered storage.
+    /// Advances the local log start offset to `first`. For a tiered log, the overall log start offset does not change,
+    /// because the earlier records are still in tiered storage.
     pub(super) fn advance_local_start(&mut self, first: Offset) {
         let start = self.log_start();
         self.log_start = self.log_start.max(first);
@@ -126,7 +129,7 @@ impl Log {
         if segment.base != first {
             return Ok(None);
         }
-        // Recovery may have left the last index entries buffered.
+        // Write the indexes before the upload, because recovery may have left their last entries buffered in memory.
         segment.flush_indexes(disk.as_ref(), &self.partition_dir, false)?;
         let log = segment.reader(disk.as_ref(), &self.partition_dir)?;
         let has_aborted = segment.has_aborted;

@@ -35,9 +35,11 @@ impl Log {
             .try_for_each(|suffix| self.remove(&self.partition_dir.file(segment.base, suffix)))
     }
 
-    /// Empties a log that ends below its checkpointed start `offset` and restarts it there, as Kafka does. Otherwise
-    /// new records would be below the log start offset on the next open. Segments are removed from the front, because
-    /// without its last segment the log would appear to have lost synced data.
+    /// Empties a log that ends below its checkpointed log start offset, and restarts it at that `offset`, as Kafka
+    /// does. Otherwise, newly appended records would be below the log start offset when the log is next opened.
+    ///
+    /// Segments are removed oldest first. If a crash left the log without its last segment, the log would appear to
+    /// have lost synced data.
     pub(super) fn reset_to_log_start(&mut self, offset: Offset) -> Result<(), LogError> {
         let last = self.segments.pop().expect("a log should have at least one segment");
         for segment in std::mem::take(&mut self.segments) {
@@ -49,8 +51,9 @@ impl Log {
         self.truncate_fully(offset)
     }
 
-    /// Durably truncates a segment. Truncated records must not reappear alongside their replacements, nor after them
-    /// once the recovery point has passed the segment.
+    /// Truncates a segment at `position` and syncs it. Without the sync, a crash could bring back truncated records,
+    /// either mixed with the records that replaced them or following those records in a segment that recovery no longer
+    /// scans.
     pub(super) fn truncate_segment(&self, segment: &mut Segment, position: u64) -> Result<(), DiskError> {
         segment.truncate(self.disk.as_ref(), &self.partition_dir, position)?;
         let log_path = self.partition_dir.file(segment.base, "log");
@@ -76,11 +79,14 @@ impl Log {
         }
     }
 
-    /// Returns the highest value that the recovery point checkpoint may have while the log is truncated to `offset`.
+    /// Returns the highest value that the recovery point checkpoint may have while the log is being truncated to
+    /// `offset`.
     ///
-    /// The file system may lose the tail of a file before it persists the shorter length. Above the recovery point,
-    /// recovery correctly treats that as a torn tail. A full truncation briefly leaves no segment, which is valid only
-    /// for a log that was never synced.
+    /// A crash during truncation can lose the end of a file before its shorter length is persisted. Recovery tolerates
+    /// such damage only above the recovery point, so the result is at most the base offset of the truncated segment.
+    ///
+    /// Returns zero if all segments are removed. The log then briefly has no segment, which recovery accepts only if no
+    /// records were ever synced.
     #[must_use]
     pub fn recovery_point_for_truncation(&self, offset: Offset) -> Offset {
         if offset <= self.segments[0].base {
@@ -97,7 +103,8 @@ impl Log {
         self.truncation_count += 1;
     }
 
-    /// Syncs the whole log after a truncation, because it is unknown what the syncs in progress covered.
+    /// Syncs the whole log after a truncation. A truncation invalidates any syncs in progress, so it is unknown which
+    /// of the remaining records are durable.
     ///
     /// # Errors
     ///
@@ -149,7 +156,8 @@ impl Log {
         self.record_truncation(base, position)?;
         self.find_end()?;
         if self.log_end > offset {
-            // The only sign of a corrupt index is that the batch was not where it pointed.
+            // The log still ends above `offset`, so the index must have pointed to the wrong batch. Indexes have no
+            // checksum, so this is the only way to notice the corruption.
             let reason = format!("cannot truncate the log to offset {offset}: the index points past it");
             return Err(corruption_error(log_path, 0, reason));
         }
@@ -165,8 +173,9 @@ impl Log {
         self.load_producers(&files, None)
     }
 
-    /// Moves the end of an empty log back to `first`, below its log start offset, which stays unchanged. Needed when
-    /// the leader's log starts inside a batch, because followers receive whole batches.
+    /// Lowers the log end offset of an empty log to `first`, leaving the log start offset unchanged and therefore above
+    /// the end. A follower needs this when the leader's log start offset is inside a batch, because it receives that
+    /// whole batch.
     ///
     /// # Errors
     ///

@@ -13,12 +13,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use types::{Offset, ProducerEpoch, ProducerId};
 
-/// Maximum number of bytes searched before a producer's last batch. Batches that were in flight together are close to
-/// each other in the log.
+/// Maximum number of bytes before a producer's last batch that are searched for its earlier batches. A short search is
+/// enough, because batches that were in flight together are close to each other in the log.
 const MAX_LOOKBACK_BYTES: u64 = 32 << 20;
 
 impl Log {
-    /// Runs [`crate::ProducerStates::check`], restoring the producer's full window if necessary.
+    /// Validates a batch with [`crate::ProducerStates::check`]. If necessary, first reads the producer's last five
+    /// batches (its deduplication window) back from the log.
     pub(super) fn check_producer(&mut self, header: &BatchHeader) -> Result<Option<ProducerBatch>, AppendError> {
         match self.producers.check(header) {
             Err(ProducerStateError::OutOfOrderSequence { id, .. }) if self.complete_window(id)? => {
@@ -28,8 +29,8 @@ impl Log {
         }
     }
 
-    /// Reads the missing part of a producer's window from the log. Returns false if nothing is missing. Runs at most
-    /// once per producer.
+    /// Reads those of a producer's last five batches that the snapshot did not include from the log. Returns false if
+    /// none are missing. Runs at most once per producer.
     fn complete_window(&mut self, id: ProducerId) -> Result<bool, AppendError> {
         let Some((epoch, upper, missing)) = self.producers.partial_dedup_window(id) else { return Ok(false) };
         let earlier = self.batches_before(id, epoch, upper, missing).map_err(|error| match error {
@@ -44,7 +45,8 @@ impl Log {
         Ok(true)
     }
 
-    /// Returns up to `missing` of the last batches of a producer epoch before `upper`, oldest first.
+    /// Returns up to `missing` of the most recent batches that the producer wrote in the given epoch before offset
+    /// `upper`, oldest first.
     fn batches_before(
         &mut self,
         id: ProducerId,

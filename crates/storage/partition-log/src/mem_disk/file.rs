@@ -59,8 +59,8 @@ impl File {
         }
     }
 
-    /// Simulates a failed sync on ext4: some changes may become durable, the rest are marked clean, and the next sync
-    /// succeeds.
+    /// Simulates a failed sync on ext4. Some unsynced changes may become durable. The others stay in the page cache but
+    /// are marked clean, so the next sync succeeds without writing them.
     pub(super) fn fail_sync(&mut self, rng: &mut SeededRng) {
         self.durable = self.after_power_loss(rng, 4_096);
         self.unsynced.clear();
@@ -81,8 +81,9 @@ impl File {
         }
     }
 
-    /// Returns the contents after a power loss. Of the unsynced changes it keeps none, all, a prefix, or arbitrary
-    /// sectors of `sector` bytes. The file may be extended over unwritten bytes, which read as zeros.
+    /// Returns the file's contents after a simulated power loss. Randomly keeps none of the unsynced changes, all of
+    /// them, a prefix of them, or arbitrary sectors of `sector` bytes. The file may also grow to include bytes that
+    /// were never written, which read as zeros.
     pub(super) fn after_power_loss(&self, rng: &mut SeededRng, sector: usize) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         if self.unsynced.is_empty() {
@@ -103,7 +104,8 @@ impl File {
         if let Some(Change::Write { position, bytes: torn }) = self.unsynced.get(complete) {
             let mut surviving_len = rng.below(torn.len() as u64 + 1) as usize;
             if rng.below(2) == 0 {
-                // Sectors are written atomically, so the tear is at a sector boundary of the file, not of the write.
+                // Sectors are written atomically, so round the surviving part of the write down to a sector boundary,
+                // measured from the start of the file.
                 surviving_len = ((position + surviving_len) / sector * sector).saturating_sub(*position);
             }
             apply(bytes, &Change::Write { position: *position, bytes: torn[..surviving_len].to_vec() });
@@ -125,7 +127,8 @@ impl File {
                 Change::Write { position, bytes: new } => {
                     for from in (position / sector * sector..position + new.len()).step_by(sector) {
                         let to = (from + sector).min(cache.len());
-                        // A sector is written with its cached contents at that time, including earlier writes to it.
+                        // Copy the whole sector from the page cache, because writing a sector also persists all earlier
+                        // writes to it.
                         if from < to && rng.below(8) < odds {
                             apply(bytes, &Change::Write { position: from, bytes: cache[from..to].to_vec() });
                         }

@@ -40,7 +40,7 @@ fn power_loss_outcomes(setup: impl Fn(&FaultyMemDisk)) -> BTreeSet<Option<Vec<u8
 }
 
 #[test]
-fn power_loss_keeps_synced_data_and_any_part_of_the_rest() {
+fn power_loss_keeps_synced_data_and_arbitrary_subset_of_unsynced_data() {
     assert_eq!(
         power_loss_outcomes(|disk| drop(synced_file(disk, FILE_A, b"sync"))),
         BTreeSet::from([Some(b"sync".to_vec())])
@@ -92,7 +92,7 @@ fn directory_is_durable_only_after_parent_sync() {
 }
 
 #[test]
-fn sync_after_failed_sync_falsely_succeeds() {
+fn sync_after_failed_sync_succeeds_without_persisting_lost_data() {
     let left = power_loss_outcomes(|disk| {
         let file = synced_file(disk, FILE_A, b"");
         file.write_all_at(&[b"lost"], 0).unwrap();
@@ -105,7 +105,7 @@ fn sync_after_failed_sync_falsely_succeeds() {
 }
 
 #[test]
-fn injected_write_and_read_faults_trigger() {
+fn injected_faults_make_reads_and_writes_fail() {
     let disk = disk(1);
     let file = synced_file(&disk, FILE_A, b"0123");
     disk.inject(DiskFault::Write, 1);

@@ -140,7 +140,7 @@ fn large_commit_round_is_durable_within_open_file_limit() {
 }
 
 #[test]
-fn closed_files_are_reopened_for_individual_sync() {
+fn commit_reopens_closed_segment_files_to_sync_them() {
     let mut many = ManyLogsFixture::new(1);
     many.append_to_each();
     let mut tickets = many.pending_syncs();
@@ -193,7 +193,7 @@ fn log_with_five_segments() -> (ManyLogsFixture, Log) {
 }
 
 #[test]
-fn deleted_segment_is_closed_despite_recent_use() {
+fn removed_segment_file_is_closed_even_if_recently_used() {
     let (many, mut log) = log_with_five_segments();
     log.delete_records(Offset(3), Offset(5)).unwrap();
     let deletion = log.drop_deleted().unwrap().unwrap();
@@ -212,7 +212,8 @@ fn deleted_segment_is_closed_despite_recent_use() {
     assert_eq!(marked(&many), 0);
 }
 
-/// A slow or paused consumer may leave a response half read for minutes.
+/// Removal must close a segment even while it is being read, because a slow or paused consumer may take minutes to
+/// finish reading a response.
 #[test]
 fn deleted_segment_stays_readable_only_until_removed() {
     let (many, mut log) = log_with_five_segments();
@@ -255,9 +256,9 @@ fn truncated_segments_are_closed_despite_readers() {
     assert_eq!(many.open(), 0);
 }
 
-/// Kafka keeps the active segment, so deleting all records of a partition may free no space there.
+/// Unlike Thalweg, Kafka keeps the active segment, so deleting all records of a Kafka partition may free no disk space.
 #[test]
-fn large_fully_deleted_active_segment_is_removed() {
+fn active_segment_is_removed_if_all_its_records_are_deleted_and_it_is_large() {
     let (many, mut log) = log_with_five_segments();
     log.delete_records(Offset(5), Offset(5)).unwrap();
     log.drop_deleted().unwrap().unwrap().remove(many.disk.as_ref()).unwrap();

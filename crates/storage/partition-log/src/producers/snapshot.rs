@@ -15,8 +15,8 @@ pub(crate) const SUFFIX: &str = "snapshot";
 impl ProducerStates {
     /// Serializes the state as a snapshot file. As in Kafka, only the last batch of each producer is included.
     ///
-    /// The timestamp is the producer's last activity time, not its last record's timestamp, because Kafka expires
-    /// producers by this field, including when it opens a log written by this broker.
+    /// The timestamp field holds the time of the producer's last activity rather than its last record's timestamp.
+    /// Kafka uses this field to expire producers, including when it opens a log that Thalweg wrote.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut body = Vec::with_capacity(4 + self.producers.len() * ENTRY);
@@ -78,7 +78,8 @@ impl ProducerStates {
                 last_offset: Offset(last_offset),
                 timestamp: entry.last_timestamp,
             });
-            // Sequence 0 starts a producer epoch, so the window has no earlier batches.
+            // A batch with sequence 0 is the first of its producer epoch, so there are no earlier batches to read from
+            // the log.
             entry.has_partial_dedup_window = first != 0;
         }
         if let Some(first) = entry.txn_first_offset {

@@ -39,7 +39,7 @@ fn last_five_batches_are_deduplicated() {
 }
 
 #[test]
-fn old_epoch_is_fenced_and_new_epoch_starts_at_sequence_zero() {
+fn producer_epoch_bump_fences_old_epoch_and_resets_sequence() {
     let mut states = ProducerStates::default();
     states.apply(&header(3, 5, 1, 0), None, NOW);
     assert!(matches!(states.check(&header(2, 6, 1, 1)), Err(ProducerStateError::Fenced { .. })));
@@ -48,7 +48,7 @@ fn old_epoch_is_fenced_and_new_epoch_starts_at_sequence_zero() {
 }
 
 #[test]
-fn sequences_wrap_to_zero() {
+fn sequence_number_wraps_to_zero_after_i32_max() {
     let mut states = ProducerStates::default();
     states.apply(&header(0, i32::MAX, 1, 0), None, NOW);
     assert_eq!(states.check(&header(0, 0, 1, 1)), Ok(None));
@@ -100,7 +100,7 @@ fn instant_at(ms: i64) -> Monotonic {
 
 /// Record timestamps far before or after the broker's time do not affect expiration.
 #[test]
-fn idle_producer_expires() {
+fn idle_producer_expires_regardless_of_record_timestamps() {
     for dated in [0, 1_000, i64::MAX / 2] {
         let mut states = ProducerStates::default();
         let batch = |sequence: i32| {
@@ -124,7 +124,7 @@ fn idle_producer_expires() {
 }
 
 #[test]
-fn producer_loaded_from_snapshot_is_active_at_load_time() {
+fn expiration_timer_of_producer_loaded_from_snapshot_starts_at_load_time() {
     let mut states = ProducerStates::default();
     states.apply(&header(0, 0, 1, 0), None, NOW);
     let mut states = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
@@ -186,7 +186,8 @@ fn batch_arriving_after_transaction_end_is_rejected() {
         "a transaction that has written to the log should need no verification"
     );
     assert_eq!(states.check_transaction(&transactional(0, 1, 1), None), Ok(()));
-    // If the client keeps its epoch, only the marker separates the two transactions.
+    // If the producer epoch is not bumped between transactions, only the marker shows that the verified transaction has
+    // ended.
     let guard = ProducerStates::default().new_transaction(producer, ProducerEpoch(0), false).unwrap();
     states.apply(&marker(0, 1), Some((3, false)), NOW);
     assert_eq!(
@@ -197,7 +198,7 @@ fn batch_arriving_after_transaction_end_is_rejected() {
     assert_eq!(states.check_transaction(&transactional(0, 0, 2), None), Ok(()), "a retry should be accepted");
     let guard = states.new_transaction(producer, ProducerEpoch(0), false).unwrap();
     assert_eq!(states.check_transaction(&transactional(0, 1, 2), guard), Ok(()));
-    // If the epoch is bumped, the old one is fenced.
+    // If the marker bumps the producer epoch, later batches with the old epoch are fenced.
     states.apply(&marker(1, 2), Some((3, false)), NOW);
     assert!(matches!(
         states.new_transaction(producer, ProducerEpoch(0), false),
@@ -208,7 +209,7 @@ fn batch_arriving_after_transaction_end_is_rejected() {
 /// A client starts its next transaction as soon as the outcome of the previous one is decided, so the new transaction's
 /// first batch can arrive before the old one's marker.
 #[test]
-fn previous_marker_does_not_end_next_transaction() {
+fn late_marker_of_previous_transaction_does_not_end_next_transaction() {
     let producer = ProducerId(7);
     let mut states = ProducerStates::default();
     states.apply(&transactional(0, 0, 0), None, NOW);
@@ -254,7 +255,7 @@ fn non_transactional_batch_is_rejected_during_open_transaction() {
 }
 
 #[test]
-fn unknown_producer_with_bumped_epoch_must_start_at_sequence_zero() {
+fn unknown_producer_with_per_transaction_epochs_must_start_at_sequence_zero() {
     let states = ProducerStates::default();
     let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), false).unwrap();
     assert_eq!(

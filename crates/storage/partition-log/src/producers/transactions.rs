@@ -18,8 +18,8 @@ pub struct TxnVerificationGuard {
     pub has_epoch_per_txn: bool,
 }
 
-/// Offset of a producer's last marker, kept only while the log is open. It only distinguishes transactions and is not
-/// part of the log's state, so all values compare equal.
+/// The offset of a producer's last transaction marker. It is kept only in memory and is used only to tell consecutive
+/// transactions apart. All values compare equal, so that the offset does not affect comparisons of producer state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LastMarker(pub(super) Option<Offset>);
 
@@ -55,8 +55,8 @@ impl ProducerStates {
         Ok((!is_known).then_some(TxnVerificationGuard { last_marker, has_epoch_per_txn }))
     }
 
-    /// Validates a transactional batch. Its transaction must be open in this log, or be verified by `new` and not have
-    /// ended since.
+    /// Validates a transactional batch. Either its transaction must already be open in this log, or `new` must be a
+    /// verification guard for a transaction that has not ended since the guard was created.
     ///
     /// # Errors
     ///
@@ -78,8 +78,8 @@ impl ProducerStates {
         Ok(())
     }
 
-    /// Checks that a producer's transaction may write to this log: it already has, or it is verified by `new` and has
-    /// not ended since.
+    /// Checks that a producer's transaction may write to this log. Either the transaction has already written to the
+    /// log, or `new` is a verification guard and the transaction has not ended since the guard was created.
     ///
     /// # Errors
     ///
@@ -91,9 +91,10 @@ impl ProducerStates {
         new: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
         let Some(now) = self.new_transaction(id, epoch, false)? else { return Ok(()) };
-        // A transaction with its own epoch cannot have ended, or that epoch would now be stale. The previous
-        // transaction's marker may have arrived in the meantime, since the coordinator waits for it before admitting
-        // the next.
+        // Normally, a new marker since verification means that the transaction has ended. Skip that check if each
+        // transaction has its own producer epoch, because an ended transaction would have been fenced above. In that
+        // case, a new marker belongs to the previous transaction, which the coordinator completes before it admits the
+        // next one.
         let is_verified = new.is_some_and(|then| then.has_epoch_per_txn || then.last_marker == now.last_marker);
         if is_verified { Ok(()) } else { Err(ProducerStateError::NoTransaction { id }) }
     }

@@ -27,7 +27,8 @@ pub(super) const CONTROL_SLOT_POSITIONS: [u64; 2] = [0, ALIGN];
 pub(super) struct WalControlRecord {
     /// Write counter. Of two valid slots, the one with the higher sequence wins.
     pub(super) sequence: u64,
-    /// The first live generation. The data of older generations is synced in the segments.
+    /// The oldest generation of blocks that crash recovery must replay. The data of older generations is already synced
+    /// in the segments.
     pub(super) first_live_generation: u64,
     pub(super) area_bytes: u64,
 }
@@ -109,8 +110,8 @@ pub(super) fn put_data_record(
     let from = len_at + 4;
     let len = usize::try_from(write.end - write.start).map_err(io::Error::other)?;
     buffer.resize(from + len, 0);
-    // The read is short if the log was truncated since the ticket was created. That truncation is also recorded in this
-    // file.
+    // The read returns fewer bytes if the log was truncated after the pending sync was created. This is safe, because
+    // the truncation is also recorded in the write-ahead file.
     let read = file.read_at(&mut buffer[from..], write.start)?;
     buffer.truncate(from + read);
     let len = u32::try_from(read).map_err(io::Error::other)?;
@@ -157,7 +158,7 @@ pub(super) fn peek_header(bytes: &[u8]) -> Option<(u64, u64)> {
 pub(super) enum Change<'a> {
     /// Segment data to write at the record's position.
     Bytes(&'a [u8]),
-    /// A truncation: earlier records from this position onward are void.
+    /// A truncation. Replay discards the data that earlier records wrote at or after this record's position.
     Truncation,
     /// The record's position holds the previous generation's block count. This is the first record of every generation
     /// that has a predecessor.

@@ -16,8 +16,8 @@ use std::path::Path;
 
 /// Maximum area size. A larger value in the control record indicates corruption.
 const MAX_AREA_BYTES: u64 = 1 << 30;
-/// Maximum number of torn live blocks examined in an area; a power loss leaves at most one. Limited because each
-/// checksum can require a pass over the rest of the area.
+/// Maximum number of blocks with an invalid checksum that are examined in one area. A power loss leaves at most one.
+/// The limit bounds recovery time, because verifying each checksum can require reading the rest of the area.
 const MAX_TORN_BLOCKS: usize = 16;
 
 /// The live blocks of an area.
@@ -38,15 +38,16 @@ impl LiveBlocks<'_> {
     }
 }
 
-/// Returns the live blocks in the file contents `bytes`, older generation first. If `verify` is false, checksums are
-/// ignored, which is used only as a negative control.
+/// Returns the blocks that must be replayed from the file contents `bytes`, older generation first. If `verify` is
+/// false, checksums are ignored; only tests do this, to prove that they detect corruption.
 pub(super) fn find_live_blocks<'a>(
     file: &Path,
     bytes: &'a [u8],
     verify: bool,
 ) -> Result<Vec<LiveBlocks<'a>>, LogError> {
     let Some(control) = WalControlRecord::read(bytes) else {
-        // The control record is durable before the first byte of any block is written.
+        // The control record is made durable before any block is written, so block data without a valid control record
+        // indicates corruption.
         let has_blocks = bytes.iter().skip(FIRST_AREA_POSITION as usize).any(|byte| *byte != 0);
         let reason = "blocks were written, but both control slots that identify the valid blocks are corrupt";
         return if has_blocks { Err(corruption_error(file, 0, reason)) } else { Ok(Vec::new()) };
@@ -85,8 +86,8 @@ fn scan_area(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> LiveB
     run
 }
 
-/// Checks that no intact block follows the run. A block is written only after the earlier ones are durable, so a later
-/// intact block proves that the one at the run's end is corrupt rather than torn.
+/// Checks that no intact block follows the first invalid block of an area. A block is written only after all earlier
+/// blocks are durable, so a later intact block proves that the invalid one was corrupted rather than partially written.
 fn check_no_later_block(
     file: &Path,
     area: &[u8],
@@ -114,8 +115,8 @@ fn check_no_later_block(
     Ok(())
 }
 
-/// Checks that the generation `before` has as many blocks as its successor recorded. They were all durable when the
-/// successor started.
+/// Checks that the generation `before` contains as many blocks as the next generation recorded for it. All of those
+/// blocks were durable when the next generation started, so a missing block indicates corruption.
 fn check_prev_generation_complete(
     file: &Path,
     run: &LiveBlocks<'_>,

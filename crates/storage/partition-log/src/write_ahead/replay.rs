@@ -30,8 +30,8 @@ pub struct WalReplayStats {
     pub bytes: u64,
     /// Number of segments replayed.
     pub segments: u64,
-    /// Segments that were partly or entirely skipped because another program has written to them, each with the
-    /// evidence.
+    /// Messages that describe the segments that replay skipped, in part or entirely, because another program had
+    /// written to them. Each message states how this was detected.
     pub skipped_segments: Vec<String>,
 }
 
@@ -57,7 +57,8 @@ fn evict_from_cache(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// Replays the file. `verify` is false only in negative controls.
+/// Implements `replay`. If `verify` is false, the safety checks are skipped; only tests do this, to prove that they
+/// fail without those checks.
 pub(super) fn replay_inner(disk: &dyn Disk, root: &Path, verify: bool) -> Result<WalReplayStats, LogError> {
     let file = root.join(WRITE_AHEAD_FILE);
     evict_from_cache(disk, &file)?;
@@ -86,7 +87,7 @@ pub(super) fn replay_inner(disk: &dyn Disk, root: &Path, verify: bool) -> Result
     Ok(replayed)
 }
 
-/// Adds the records of a run's blocks to the plan, in write order.
+/// Adds the records from one area's live blocks to the replay `plan`, in the order in which they were written.
 fn plan<'a>(file: &Path, run: &LiveBlocks<'a>, verify: bool, plan: &mut Plan<'a>) -> Result<(), LogError> {
     for (at, body) in &run.blocks {
         let records = block::records(body);
@@ -128,8 +129,8 @@ fn restore_writes(
     let path = dir.path();
     match owner_allowing_corruption(disk, &path, topic_id)? {
         Owner::Expected => {}
-        // The directory was never fully created, so none of its records were acknowledged, or it now belongs to another
-        // topic.
+        // Skip this directory. Either its creation never completed, so none of its records were acknowledged, or it now
+        // belongs to another topic.
         Owner::Unassigned | Owner::OtherTopic(_) => return Ok(()),
     }
     let names = disk.list(&path).map_err(DiskError::context("list", &path))?;

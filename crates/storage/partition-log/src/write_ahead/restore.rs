@@ -1,12 +1,18 @@
-//! Restores data from the write-ahead file to a segment, if it still belongs there.
+//! Restores data from the write-ahead file to a segment, unless the segment has since been changed by another program.
 //!
-//! After a crash of this program, the position of a durable write holds either that write or a torn part of it. It
-//! never holds a different intact batch, because a truncation is recorded in the write-ahead file before new records
-//! replace the truncated ones.
+//! After a Thalweg crash, the position of a durable write holds either that write or part of it. It never holds a
+//! different intact batch, because a truncation is recorded in the write-ahead file before new records replace the
+//! truncated ones.
 //!
-//! Another program that is unaware of the file may have continued the log. It leaves a different intact batch, a batch
-//! that spans the position, a log that ends before it, or a later segment that starts within the write. Its records
-//! were acknowledged later and are kept.
+//! Another program, such as Apache Kafka, may have appended to the log without knowing about the write-ahead file. Any
+//! of the following shows that this happened:
+//!
+//! - The position holds a different intact batch.
+//! - A batch spans the position.
+//! - The log ends before the position.
+//! - A later segment starts within the offsets of the write.
+//!
+//! The other program's records were acknowledged more recently, so they are kept.
 
 use crate::batch_scan::{BadBatch, ScanBuffer};
 use crate::disk::{Disk, DiskFile, OpenMode};
@@ -29,25 +35,26 @@ pub(super) struct RestoreTarget<'d> {
     next_base: Option<Offset>,
     file: Arc<dyn DiskFile>,
     len: u64,
-    /// A known batch boundary, and the lowest valid offset of the batch there.
+    /// The file position of a known batch boundary, and the lowest base offset that a batch starting there may have.
     known_boundary: (u64, Offset),
 }
 
 /// The outcome of restoring one write.
 pub(super) enum RestoreOutcome {
-    /// This many bytes were written; the rest were already present.
+    /// The write was restored. Holds the number of bytes that had to be written; all other bytes were already in the
+    /// segment.
     Written(u64),
-    /// The data no longer belongs there, for this reason.
+    /// The write was not restored, because the segment's contents conflict with it. Holds the reason.
     Rejected(String),
 }
 
 /// The state of a segment at the position where a batch should start.
 enum BoundaryCheck {
-    /// The preceding batches end there, and the next batch has at least this offset.
+    /// The preceding batches end exactly at the position. Holds the lowest base offset that the next batch may have.
     Boundary(Offset),
-    /// The preceding batches do not end there, for this reason.
+    /// The preceding batches do not end at the position. Holds a description of the mismatch.
     Mismatch(String),
-    /// The preceding batches are corrupt, so this cannot be determined.
+    /// The preceding batches are corrupt, so it is unknown whether the position is a batch boundary.
     Corrupt,
 }
 
@@ -60,13 +67,15 @@ impl<'d> RestoreTarget<'d> {
     ) -> Result<Self, LogError> {
         let log = dir.file(base, "log");
         let file = disk.open(&log, OpenMode::Write).map_err(DiskError::context("open", &log))?;
-        // After a failed sync, the page cache can hold data that a power loss would discard.
+        // Drop the file from the page cache so that the checks see what is really on disk. After a failed sync, the
+        // cache can hold data that never reached the device.
         file.drop_cache().map_err(DiskError::context("drop the page cache of", &log))?;
         let len = file.len().map_err(DiskError::context("measure", &log))?;
         Ok(Self { disk, dir: dir.clone(), log, base, next_base, file, len, known_boundary: (0, base) })
     }
 
-    /// Overwrites the segment without any checks. Used only as a negative control.
+    /// Overwrites the segment without checking for conflicts. Used only by tests, to prove that they fail without the
+    /// checks.
     pub(super) fn restore_unchecked(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
         self.write(position, data).map(RestoreOutcome::Written)
     }
@@ -84,7 +93,8 @@ impl<'d> RestoreTarget<'d> {
         let least = match self.check_boundary(position)? {
             BoundaryCheck::Boundary(offset) => Some(offset),
             BoundaryCheck::Mismatch(reason) => return Ok(RestoreOutcome::Rejected(reason)),
-            // The log can be read only up to the corruption, so what follows it does not matter.
+            // Restore the write without a lower offset bound. The log is unreadable past the earlier corruption, so
+            // there are no readable records here to protect.
             BoundaryCheck::Corrupt => None,
         };
         if let Some(reason) = self.offset_conflict(data, least) {
@@ -156,7 +166,8 @@ impl<'d> RestoreTarget<'d> {
         }
     }
 
-    /// Returns the reason, if any, why the batches in `data` do not fit between offset `least` and the next segment.
+    /// Checks that the offsets of the batches in `data` are at least `least` and below the next segment's base offset.
+    /// Returns a description of the conflict if they are not.
     fn offset_conflict(&self, data: &[u8], least: Option<Offset>) -> Option<String> {
         let batches: Vec<BatchHeader> = batch_headers(data);
         let (first, last) = (batches.first()?.base_offset, batches.last()?.last_offset());
@@ -188,15 +199,17 @@ impl<'d> RestoreTarget<'d> {
             let header = match window.batch(self.file.as_ref(), &self.log, at, self.len) {
                 Ok(header) => header,
                 Err(BadBatch::Disk(error)) => return Err(error.into()),
-                // This is a torn write, so no record after it is reachable.
+                // The batch was only partially written, so no record after it can be read.
                 Err(BadBatch::Bytes(_)) => break,
             };
-            // The CRC does not cover the base offset, and a sector can end right after it, so this batch is also torn.
+            // A base offset that is too low also indicates a partial write, even if the CRC is valid. The CRC does not
+            // cover the base offset, and a sector boundary can fall right after that field.
             if header.base_offset < least {
                 break;
             }
             least = header.next_offset();
-            // The last batch of a write can be incomplete if the log was truncated in between.
+            // Compare no more bytes than `data` has. Its last batch can be incomplete if the log was truncated while
+            // the data was being copied to the write-ahead file.
             let len = header.size.min(data.len() - present_len);
             existing.resize(len, 0);
             let read = self.file.read_at(&mut existing, at).map_err(DiskError::context("read", &self.log))?;

@@ -108,7 +108,7 @@ fn file(disk: &FaultyMemDisk) -> Vec<u8> {
 }
 
 #[test]
-fn many_dirty_segments_cost_one_sync() {
+fn commit_of_many_dirty_segments_needs_only_one_sync() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 20);
     append(&mut logs, 10);
@@ -148,7 +148,7 @@ fn small_single_segment_rounds_use_write_ahead_only_when_busy() {
 }
 
 #[test]
-fn file_size_is_bounded_and_space_is_reused() {
+fn write_ahead_file_reuses_space_and_stays_within_size_limit() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     let (mut passed_by, mut retired) = (0, 0);
@@ -192,7 +192,7 @@ fn failed_write_ahead_sync_is_not_retried() {
 }
 
 #[test]
-fn full_disk_fails_round() {
+fn commit_fails_with_storage_full_when_disk_is_full() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     append(&mut logs, 10);
@@ -227,12 +227,14 @@ fn corrupt_block_is_reported_unless_it_is_the_last() {
     }
 }
 
-/// Tears a block that overwrote an older block with the same layout, and returns a log's first value after replay.
+/// Simulates a partial write of a block over an older block with the same layout, replays the write-ahead file, and
+/// returns the first record value of a log.
 fn first_value_after_a_torn_block(verify: bool) -> i64 {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
-    // The first generation has no predecessor, so its first block has a different layout.
+    // Skip past the first generation of blocks. Its first block has no record for a previous generation, so its layout
+    // differs from that of later ones.
     for _ in 0..2 {
         append(&mut logs[..4], 300);
         commit_logs(&disk, &write_ahead, &mut logs[..4]).unwrap();
@@ -251,8 +253,8 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
     write_ahead.retire_area().unwrap();
     append(&mut logs, 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
-    // Only one sector of the last round was written, and the round was not acknowledged. The older bytes follow that
-    // sector.
+    // Simulate a power loss during the last, unacknowledged commit round: only the block's first sector was written,
+    // and the rest still holds the older block's bytes.
     let mut torn = file(&disk);
     let from = FIRST_AREA_POSITION as usize + 512;
     torn[from..from + 4_096 - 512].copy_from_slice(&old[from..from + 4_096 - 512]);
@@ -265,7 +267,7 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
 }
 
 #[test]
-fn checksum_keeps_torn_block_from_restoring_old_records() {
+fn checksum_prevents_replay_of_stale_records_from_partially_written_block() {
     assert_eq!(first_value_after_a_torn_block(true), 7);
     assert_eq!(first_value_after_a_torn_block(false), 0, "negative control");
 }
@@ -293,7 +295,7 @@ fn replay_does_not_panic_on_arbitrary_bytes() {
 }
 
 #[test]
-fn nothing_is_retired_after_failed_segment_sync() {
+fn write_ahead_space_is_not_freed_after_segment_sync_fails() {
     for seed in 0..50 {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 5);
@@ -302,7 +304,8 @@ fn nothing_is_retired_after_failed_segment_sync() {
         append(&mut logs[..1], 10);
         disk.inject(DiskFault::Sync, 0);
         commit_logs(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
-        // Retiring would reopen the segments, and their sync would falsely succeed.
+        // Retiring the area must fail too. It would reopen and sync the segments, and that sync would succeed even
+        // though the data was lost.
         write_ahead.retire_area().unwrap_err();
         write_ahead.wait_for_commit_and_check().unwrap_err();
         drop(logs);
@@ -315,7 +318,7 @@ fn nothing_is_retired_after_failed_segment_sync() {
 }
 
 #[test]
-fn concurrent_sync_failure_fails_round() {
+fn commit_fails_if_another_thread_reports_sync_failure_during_it() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 1);
     append(&mut logs, 10);
@@ -339,7 +342,8 @@ fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: 
     is_complete && values(&mut log) == confirmed
 }
 
-/// The old ticket's byte range now falls in the middle of a new batch.
+/// After the log is truncated and appended to again, the byte range of the earlier pending sync falls in the middle of
+/// a new batch.
 #[test]
 fn pending_sync_from_before_truncation_does_not_hide_later_records() {
     for seed in 0..20 {
@@ -358,10 +362,11 @@ fn pending_sync_from_before_truncation_does_not_hide_later_records() {
     }
 }
 
-/// A replica is removed from the node and returns with different records. Without a truncation record (the negative
-/// control), the old records would overwrite them.
+/// A replica is removed from the node and later recreated with different records. Replay must not overwrite them with
+/// the old records. As a negative control, the test also shows that it does so if the removal is not recorded as a
+/// truncation.
 #[test]
-fn recreated_log_gets_no_records_from_previous_log() {
+fn replay_does_not_restore_old_records_into_recreated_log() {
     let survives = |seed, records_truncation| {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 4);

@@ -29,7 +29,8 @@ pub(super) enum StoredChunkSizes {
 }
 
 impl ChunkIndex {
-    /// Creates the index of uncompressed chunks, each with `added` bytes of encryption overhead.
+    /// Creates the chunk index for an uncompressed segment. `added` is the number of bytes that encryption adds to each
+    /// chunk.
     #[must_use]
     pub fn fixed_size(chunk_bytes: u64, file_bytes: u64, added: u64) -> ChunkIndex {
         let last_chunk_bytes = last_chunk_size(chunk_bytes, file_bytes) + added;
@@ -94,7 +95,8 @@ pub(super) fn last_chunk_size(chunk_bytes: u64, file_bytes: u64) -> u64 {
     }
 }
 
-/// Compresses a chunk. The frame header includes the uncompressed size, which the plugin requires.
+/// Compresses a chunk. The frame header includes the uncompressed size, because Aiven's tiered storage plugin requires
+/// it.
 ///
 /// # Errors
 ///

@@ -67,7 +67,8 @@ enum JsonChunkIndex {
     },
 }
 
-/// The plugin requires all of these fields to be present, even if `null`.
+/// The index byte ranges as they appear in the manifest JSON. Aiven's tiered storage plugin requires every field to be
+/// present, even if its value is `null`.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct JsonIndexes {
@@ -195,7 +196,8 @@ fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
             StoredChunkSizes::Variable(decode_chunk_sizes(&transformed_chunks)?),
         ),
     };
-    // Kafka segments are smaller than 2 GiB, which bounds everything computed from these sizes.
+    // Reject sizes of zero or of 2 GiB and above. Kafka segments are smaller than 2 GiB, and this check bounds every
+    // value that is computed from the sizes.
     if chunk_bytes == 0 || file_bytes == 0 || file_bytes > i32::MAX as u64 || chunk_bytes > i32::MAX as u64 {
         return Err(format!("invalid sizes: segment of {file_bytes} bytes, chunks of {chunk_bytes} bytes"));
     }
@@ -216,8 +218,14 @@ fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
     }
 }
 
-/// Encodes chunk sizes in the plugin's format: the count, the minimum of all sizes but the last, the byte width of the
-/// deltas from that minimum, the deltas, and the last size in full. The result is compressed and base64-encoded.
+/// Encodes chunk sizes in the format of Aiven's tiered storage plugin, then compresses and base64-encodes the result.
+/// The fields are:
+///
+/// 1. The number of chunks.
+/// 2. The minimum size of all chunks except the last.
+/// 3. The width in bytes of each delta.
+/// 4. For each chunk except the last, its size as a delta from the minimum.
+/// 5. The size of the last chunk.
 fn encode_chunk_sizes(ends: &[u64]) -> String {
     let sizes: Vec<u32> =
         ends.iter().scan(0, |start, end| Some((end - std::mem::replace(start, *end)) as u32)).collect();

@@ -1,12 +1,13 @@
 //! Object keys of a remote segment.
 //!
-//! A segment's custom metadata can override its object keys, using the plugin's fields for that purpose. This lets a
-//! restored topic keep using the objects of the deleted one.
+//! A segment's custom metadata can override its object keys, using the fields that Aiven's tiered storage plugin
+//! defines for that purpose. This lets a topic that was restored after deletion keep using the deleted topic's objects.
 
 use crate::{RemoteSegment, TopicIdPartition};
 use protocol::wire::{DecodeError, Reader, Sink, UnknownTags, Writer};
 
-/// Tags of the custom metadata fields. The plugin also uses tag 0 for the segment's stored size.
+/// Tag of the custom metadata field that holds the object key prefix. Tag 0 is taken, because Aiven's tiered storage
+/// plugin uses it for the segment's stored size.
 const PREFIX: u32 = 1;
 const KEY: u32 = 2;
 
@@ -20,8 +21,8 @@ struct ObjectKeyFields {
 }
 
 impl ObjectKeyFields {
-    /// Parses the segment's custom metadata. If another plugin wrote it, object names are derived from the segment
-    /// metadata.
+    /// Parses the segment's custom metadata. If it is missing or was written by a plugin other than Aiven's, no
+    /// overrides are returned, and the object keys are derived from the segment metadata.
     fn from_segment(segment: &RemoteSegment) -> ObjectKeyFields {
         segment.custom_metadata.as_deref().and_then(|bytes| ObjectKeyFields::read(bytes).ok()).unwrap_or_default()
     }
@@ -66,7 +67,8 @@ pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, 
     format!("{}{key}.{suffix}", custom_prefix.as_deref().unwrap_or(prefix))
 }
 
-/// Returns custom metadata that makes a segment in another topic refer to this segment's objects.
+/// Returns custom metadata that points to this segment's objects. A segment of another topic that carries this metadata
+/// reads the same objects.
 #[must_use]
 pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
     let named = ObjectKeyFields::from_segment(segment);
@@ -86,7 +88,7 @@ mod tests {
 
     /// Test vector from the plugin's `SegmentCustomMetadataSerdeTest`: eleven bytes for size 100 and key `foo`.
     #[test]
-    fn plugin_custom_metadata_is_parsed() {
+    fn custom_metadata_written_by_aiven_plugin_is_parsed() {
         let bytes = [2, 0, 2, 200, 1, 2, 4, 4, b'f', b'o', b'o'];
         assert_eq!(ObjectKeyFields::read(&bytes), Ok(ObjectKeyFields { prefix: None, key: Some("foo".to_owned()) }));
     }
@@ -100,7 +102,7 @@ mod tests {
         assert_ne!(object_key("tiers/", &tp_for(2), &copy, "log"), first);
         copy.custom_metadata = Some(custom_metadata_referencing(&tp_for(1), &copy));
         assert_eq!(object_key("tiers/", &tp_for(2), &copy, "log"), first);
-        // A topic can be restored more than once.
+        // Restore the topic a second time. The segment must still refer to the original objects.
         copy.custom_metadata = Some(custom_metadata_referencing(&tp_for(2), &copy));
         assert_eq!(object_key("tiers/", &tp_for(3), &copy, "log"), first);
         copy.custom_metadata = Some([9, 9, 9].into());

@@ -48,14 +48,14 @@ fn json(text: &[u8]) -> serde_json::Value {
 }
 
 #[test]
-fn object_keys_match_plugin() {
+fn object_keys_match_aiven_plugin() {
     let (tp, segment) = golden_segment();
     let key = object_key("tiers/", &tp, &segment, "log");
     assert_eq!(key, "tiers/ledger-V2O6cluBQ3O7mtvnDqhu_g/0/00000000000000000000-MXbaRxRvQDiZc6JV7pcZJQ.log");
 }
 
 #[test]
-fn manifests_and_indexes_match_plugin() {
+fn manifests_and_indexes_match_aiven_plugin() {
     let (tp, segment) = golden_segment();
     let (object, ranges) = indexes().join();
     assert_eq!(object, vector!("plain/segment.indexes"));
@@ -89,7 +89,7 @@ fn decode_chunks(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn plugin_chunks_decode_to_original_segment() {
+fn chunks_written_by_aiven_plugin_decode_to_original_segment() {
     let plain = Manifest::from_json(vector!("plain/segment.rsm-manifest")).unwrap();
     assert_eq!(decode_chunks(&plain, vector!("plain/segment.log")), SEGMENT);
     let packed = Manifest::from_json(vector!("zstd/segment.rsm-manifest")).unwrap();

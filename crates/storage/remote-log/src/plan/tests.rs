@@ -51,7 +51,7 @@ fn segments_are_uploaded_once_and_in_order() {
     assert_eq!(run_plan(0, &disabled, &log, &RemoteLog::default()).segment_to_upload, None);
 }
 
-/// KIP-1241.
+/// Tests the upload delay configs from KIP-1241.
 #[test]
 fn upload_waits_for_copy_lag_ms_or_copy_lag_bytes() {
     let log = local(0, &[0, 10, 20]);
@@ -74,7 +74,7 @@ fn retention_deletes_only_after_log_start_is_persisted() {
     assert_eq!((first.log_start, &first.deletions[..]), (Offset(10), &[][..]));
     let second = run_plan(115, &policy, &local(10, &[20, 30]), &remote);
     assert_eq!((second.log_start, &second.deletions[..]), (Offset(10), &[Uuid(1)][..]));
-    // Remote and local bytes are added together, and segments in both count once.
+    // Size-based retention adds up remote and local bytes. A segment that is stored in both places is counted once.
     let by_size = TieringPolicy { retention_bytes: 250, ..RETAIN_ALL };
     assert_eq!(run_plan(0, &by_size, &local(0, &[20, 30]), &remote).log_start, Offset(10));
     assert_eq!(
@@ -83,7 +83,8 @@ fn retention_deletes_only_after_log_start_is_persisted() {
     );
 }
 
-/// While the object store is down, local segments can outlive their retention.
+/// Local segments can pass their retention time while the object store is down. Such segments should be deleted rather
+/// than uploaded.
 #[test]
 fn expired_segment_is_not_uploaded() {
     let policy = TieringPolicy { retention_ms: 100, ..RETAIN_ALL };
@@ -95,7 +96,7 @@ fn expired_segment_is_not_uploaded() {
 /// KAFKA-17062, KAFKA-15168: a partial upload left by a killed node is deleted, but only once another remote segment
 /// holds its records.
 #[test]
-fn partial_upload_is_deleted_once_superseded() {
+fn partial_upload_is_deleted_only_after_another_segment_holds_its_records() {
     let mut remote = ten_record_segments(&[(1, 0)]);
     remote.apply(Event::SegmentAdded(segment(2, (10, 19), &[(0, 10)])));
     let log = local(0, &[0, 10, 20]);
@@ -104,7 +105,7 @@ fn partial_upload_is_deleted_once_superseded() {
     remote.apply(Event::SegmentAdded(segment(3, (10, 19), &[(0, 10)])));
     remote.apply(change(3, SegmentState::CopyFinished));
     assert_eq!(run_plan(0, &RETAIN_ALL, &log, &remote).deletions, [Uuid(2)]);
-    // The upload may belong to another node and still be in progress.
+    // If another node started the partial upload, it may still be in progress, so it is deleted only after the timeout.
     let of_another = |now| planned_deletions(NodeId(2), now, &log, &remote);
     assert_eq!((of_another(0), of_another(600_001)), (vec![], vec![Uuid(2)]));
 }
@@ -114,7 +115,7 @@ fn planned_deletions(me: NodeId, now: i64, log: &LocalLog, remote: &RemoteLog) -
 }
 
 #[test]
-fn started_deletion_is_finished() {
+fn segment_in_delete_started_state_is_planned_for_deletion_again() {
     let mut remote = ten_record_segments(&[(1, 0), (2, 10)]);
     remote.apply(change(2, SegmentState::DeleteStarted));
     let log = local(0, &[0, 10]);
@@ -124,10 +125,10 @@ fn started_deletion_is_finished() {
     );
 }
 
-/// Apache Kafka 4.4 deletes all remote segments of a partition within seconds after its disk is replaced with an empty
-/// one.
+/// If a broker's disk is replaced with an empty one, Apache Kafka 4.4 deletes all remote segments of the partition
+/// within seconds. Thalweg must not do this.
 #[test]
-fn empty_local_log_deletes_no_remote_segment() {
+fn remote_segments_are_not_deleted_when_local_log_is_empty() {
     let remote = ten_record_segments(&[(1, 0), (2, 10)]);
     let empty = LocalLog::default();
     assert_eq!(run_plan(i64::MAX, &TieringPolicy { retention_ms: 1, ..RETAIN_ALL }, &empty, &remote), Plan::default());

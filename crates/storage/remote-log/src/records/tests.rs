@@ -26,7 +26,7 @@ fn records_are_byte_identical_to_kafka() {
 }
 
 #[test]
-fn segment_lifecycle_has_four_records() {
+fn kafka_records_of_one_segment_decode_to_the_four_lifecycle_states() {
     let all = golden_records();
     let Event::SegmentAdded(segment) = &all[0].2 else { panic!("the first record should start an upload") };
     assert_eq!((segment.first_offset, segment.last_offset, segment.bytes), (Offset(0), Offset(22), 661));

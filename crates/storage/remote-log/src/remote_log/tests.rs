@@ -66,7 +66,8 @@ fn segments_with_divergent_epochs_are_not_read() {
     let now = epoch_history(&[(0, 0), (2, 50)]);
     assert_eq!(log.find(Offset(60), &now).map(|segment| segment.id.0), Some(2));
     assert_eq!(log.contiguous_end(Offset(0), &now), Offset(80));
-    // Only the known epochs are compared, and the segment matches those.
+    // With a truncated leader epoch history, only the epochs that it still contains are compared, and the segment
+    // matches them.
     let truncated = epoch_history(&[(1, 60)]);
     assert_eq!(log.contiguous_end(Offset(60), &truncated), Offset(100));
     assert_eq!(
@@ -77,7 +78,7 @@ fn segments_with_divergent_epochs_are_not_read() {
 }
 
 #[test]
-fn overlapping_segments_yield_minimal_cover() {
+fn covering_segments_picks_fewest_segments_among_overlapping_ones() {
     let epochs = &[(0, 0)];
     let ranges = [(0, 9), (0, 4), (5, 14), (10, 19), (8, 21), (30, 39)];
     let log = uploaded_log(ranges.into_iter().zip(1..).map(|(range, id)| segment(id, range, &[(0, range.0)])));

@@ -91,7 +91,8 @@ fn remote_segments_are_read_by_offset_and_timestamp() {
                 assert_eq!(records.read_at(0, &mut read), read.len());
                 assert_eq!(read, file.0[from..file.0.len().min(from + 3 * batch)], "{offset}");
             }
-            // KIP-74: a batch larger than the limit is returned alone or not at all.
+            // KIP-74: a first batch that exceeds the size limit is returned by itself if `at_least_one` is true, and is
+            // not returned otherwise.
             assert_eq!(reader.read(&copied, Offset(104), 1, true).await.unwrap().len(), batch);
             assert!(reader.read(&copied, Offset(104), 1, false).await.unwrap().is_empty());
             for (time, from, found) in
@@ -116,7 +117,7 @@ fn segment_without_manifest_is_not_found() {
         assert_eq!(names.len(), 3, "{names:?}");
         let manifest = names.iter().find(|name| name.ends_with("rsm-manifest")).unwrap();
         std::fs::remove_file(scratch.join(manifest)).unwrap();
-        // A killed node leaves a staging file.
+        // Simulate the temporary file that a node leaves if it is killed during an upload.
         std::fs::write(scratch.join(format!("{manifest}#1")), b"{").unwrap();
         let read = reader.read(&copied, Offset(0), 1000, true).await;
         assert!(matches!(read, Err(RemoteStorageError::NotFound(_))), "{read:?}");
@@ -146,7 +147,7 @@ fn read_returns_batches_before_failed_chunk() {
     });
 }
 
-/// A disk failure must not leave a complete remote segment.
+/// If reading the local segment fails, the upload must not leave objects that look like a complete remote segment.
 #[test]
 fn unreadable_segment_is_not_uploaded() {
     struct UnreadableSource;
@@ -190,7 +191,7 @@ fn cache_stays_bounded_during_large_read() {
 }
 
 #[test]
-fn one_reader_of_many_segments_fills_a_third_of_cache() {
+fn single_reader_uses_at_most_about_a_third_of_the_cache() {
     block_on(async {
         let scratch = TempDir::new("stores");
         let (chunk_bytes, cache_bytes, read_ahead_bytes) = (4_000, 72_000, 8_000);
@@ -209,7 +210,7 @@ fn one_reader_of_many_segments_fills_a_third_of_cache() {
 
 /// The test vectors were written by Aiven's plugin for Apache Kafka.
 #[test]
-fn plugin_objects_are_readable() {
+fn segments_written_by_aiven_plugin_are_readable() {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
     let source = std::fs::read(vectors.join("source/segment.log")).unwrap();
     let (mut copied, ..) = segment(0, 50, b"");

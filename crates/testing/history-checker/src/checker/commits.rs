@@ -1,5 +1,5 @@
-//! Checks committed group offsets. Each has one committer and only increases, so a value read must lie between the last
-//! acknowledged and the last requested commit.
+//! Checks the committed offsets of consumer groups. Each group has a single committer, whose offsets only increase. A
+//! fetched offset must therefore lie between the last acknowledged commit and the last requested commit.
 
 use super::end_offsets::find_regressions;
 use super::{AnomalyKind, CheckReport};

@@ -6,7 +6,8 @@ use crate::events::{Acks, Event, ProduceOutcome, Span};
 use std::collections::BTreeMap;
 
 pub(super) fn check(history: &[Event], is_cluster: bool, report: &mut CheckReport) {
-    // For each partition, the operations that guarantee a minimum end offset and those that observe one.
+    // For each partition, collect the operations that prove a minimum log end offset (`promises`) and the operations
+    // that report a log end offset.
     let mut promises: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
     let mut tellings: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
     for event in history {
@@ -41,7 +42,8 @@ pub(super) fn check(history: &[Event], is_cluster: bool, report: &mut CheckRepor
     }
 }
 
-/// Returns `(guaranteed, observed)` for each observation that started after a larger value was guaranteed.
+/// Finds values that went backward. Returns `(guaranteed, observed)` for each operation in `tellings` that observed a
+/// lower value than an already completed operation in `promises` had guaranteed.
 pub(super) fn find_regressions(mut promises: Vec<(Span, i64)>, mut tellings: Vec<(Span, i64)>) -> Vec<(i64, i64)> {
     promises.sort_by_key(|(span, _)| span.completed);
     tellings.sort_by_key(|(span, _)| span.invoked);

@@ -1,11 +1,11 @@
-//! Checks complete logs read after a restart: they contain everything acknowledged or seen earlier, without gaps and in
-//! each producer's order.
+//! Checks the complete logs that are read after a restart. Each log must contain every record that was acknowledged or
+//! consumed earlier, have no offset gaps, and keep each producer's records in order.
 
 use super::{AnomalyKind, CheckReport, offset_after};
 use crate::events::{Acks, Event, ProduceOutcome, RecordRun, Tick, Value};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// The contents of a log as read.
+/// The contents of a partition's log, as returned by one complete read.
 struct ObservedLog<'a> {
     invoked: Tick,
     partition: i32,

@@ -110,7 +110,7 @@ fn history_with(at: usize, event: Event) -> Vec<Event> {
 }
 
 #[test]
-fn valid_history_has_no_anomalies_and_correct_counts() {
+fn valid_history_is_reported_with_no_anomalies_and_correct_record_counts() {
     let report = check(&valid_history());
     assert_eq!(report.anomalies, []);
     assert_eq!((report.acks_all_records, report.acks_leader_records, report.lost_records), (5, 3, 0));
@@ -129,12 +129,13 @@ fn lost_acknowledged_record_is_detected() {
         anomaly_kinds(&[produced_event(1, 0, 0, 3, Acks::All, Some(0)), log(4, 2, &[record_run(0, 0, 0, 2)])]),
         [AnomalyKind::LostWrite, AnomalyKind::EndOffsetRegressed]
     );
-    // `acks=1` without a power loss: `kill -9` preserves the page cache.
+    // An `acks=1` record must not be lost unless there was a power loss, because `kill -9` preserves the page cache.
     assert_eq!(
         anomaly_kinds(&[produced_event(1, 1, 0, 1, Acks::Leader, Some(0)), log(4, 0, &[])]),
         [AnomalyKind::LostWrite]
     );
-    // A power loss before the acknowledgment, or after the log was read, does not excuse a loss.
+    // Losing the record is still an anomaly if the power loss happened before the acknowledgment or after the log was
+    // read.
     let acked = produced_event(2, 1, 0, 1, Acks::Leader, Some(0));
     assert_eq!(anomaly_kinds(&[power_loss(1), acked.clone(), log(4, 0, &[]), power_loss(9)]), [AnomalyKind::LostWrite]);
     assert_eq!(anomaly_kinds(&[acked, power_loss(4), log(5, 0, &[])]), []);
@@ -180,7 +181,7 @@ fn consumed_record_that_disappears_is_detected() {
 }
 
 #[test]
-fn changed_record_at_same_offset_is_detected() {
+fn two_different_records_read_at_same_offset_are_detected() {
     let history = [
         produced_event(1, 0, 0, 1, Acks::None, None),
         produced_event(1, 1, 0, 1, Acks::None, None),
@@ -271,7 +272,8 @@ fn end_offset_regression_is_detected() {
         anomaly_kinds(&[produced_event(1, 0, 0, 2, Acks::All, Some(0)), latest_offset_event(3, 1)]),
         [AnomalyKind::EndOffsetRegressed]
     );
-    // Concurrent operations may be ordered either way, and `acks=1` guarantees nothing about visibility.
+    // Neither case is an anomaly: concurrent operations may take effect in either order, and an `acks=1` acknowledgment
+    // does not guarantee that the record is visible yet.
     assert_eq!(
         anomaly_kinds(&[latest_offset_event(1, 5), Event::LatestOffset { span: span(2, 9), partition: 0, offset: 4 }]),
         []
@@ -288,7 +290,8 @@ fn committed_offset_regression_is_detected() {
         anomaly_kinds(&[commit(1, 3, true), commit(3, 4, true), committed(5, 3)]),
         [AnomalyKind::CommitRegressed]
     );
-    // The commit was not acknowledged, but was observed once.
+    // Once a client has fetched a committed offset, that offset must not regress, even if the commit was never
+    // acknowledged.
     assert_eq!(
         anomaly_kinds(&[commit(1, 3, false), committed(3, 3), committed(5, -1)]),
         [AnomalyKind::CommitRegressed]
@@ -319,7 +322,8 @@ fn rejection_of_valid_request_is_detected() {
     assert_eq!(anomaly_kinds(&history), [AnomalyKind::UnexpectedError]);
 }
 
-/// Every kind of corruption of the valid history's last log is detected, at every record.
+/// Corrupts each record of the last log in the valid history in several ways, and checks that the checker detects each
+/// corruption.
 #[test]
 fn any_corruption_of_valid_history_is_detected() {
     let Event::Log { runs, end, .. } = valid_history()[19].clone() else { panic!("event 19 should be the last log") };
@@ -351,7 +355,7 @@ fn any_corruption_of_valid_history_is_detected() {
 }
 
 #[test]
-fn cluster_allows_lower_end_in_fetch_but_not_in_list_offsets() {
+fn in_cluster_fetch_may_report_lower_end_offset_but_list_offsets_may_not() {
     let acked = produced_event(1, 0, 0, 2, Acks::All, Some(0));
     let fetched = [acked.clone(), read(3, 0, &[])];
     assert!(check(&fetched).has(AnomalyKind::EndOffsetRegressed));

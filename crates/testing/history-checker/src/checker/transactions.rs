@@ -11,7 +11,8 @@ pub enum ObservedTxnOutcome {
     Committed,
     /// The abort was acknowledged.
     Aborted,
-    /// The producer failed or was killed first. Either outcome is correct.
+    /// The producer failed or was killed before a commit or abort was acknowledged, so the transaction may be either
+    /// committed or aborted.
     Unknown,
 }
 
@@ -40,11 +41,13 @@ pub struct TransactionHistory {
     pub transactions: BTreeMap<String, Transaction>,
     /// The records of each partition that the transactions wrote to, in offset order.
     pub outputs: BTreeMap<String, Vec<VisibleRecord>>,
-    /// The input values of each output partition that mirrors an input partition. The values are distinct.
+    /// The input values that each output partition must contain, for outputs that copy an input partition. No value
+    /// occurs twice.
     pub inputs: BTreeMap<String, Vec<String>>,
 }
 
-/// Finds aborted reads, torn and lost transactions, and violations of exactly-once processing.
+/// Checks a transaction history for visible aborted records, partially visible transactions, lost transactions, and
+/// violations of exactly-once processing.
 #[must_use]
 pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
     let (mut report, mut visible) = (CheckReport::default(), BTreeMap::<&str, usize>::new());
@@ -95,8 +98,11 @@ fn check_exactly_once(report: &mut CheckReport, partition: &str, input: &[String
 mod tests {
     use super::{AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions};
 
-    /// Checks a history in which `a` committed, `b` aborted, and the ending of `c` is unknown. Each transaction wrote
-    /// one record to `copy`, whose input is 1 and 2, and one to `side`. A record is its transaction and its value.
+    /// Returns the anomalies in a test history with three transactions: `a` committed, `b` aborted, and the outcome of
+    /// `c` is unknown. Each wrote one record to the partition `copy` (whose input values are 1 and 2) and one to the
+    /// partition `side`.
+    /// The arguments list the visible records of each partition. For example, `a1` is the value 1 written by
+    /// transaction `a`.
     fn anomalies(copy: &str, side: &str) -> Vec<AnomalyKind> {
         let record = |word: &str| VisibleRecord { transaction: word[..1].to_owned(), value: word[1..].to_owned() };
         let output = |name: &str, records: &str| (name.to_owned(), records.split_whitespace().map(record).collect());
@@ -114,12 +120,12 @@ mod tests {
     }
 
     #[test]
-    fn a_correct_history_has_no_anomaly() {
+    fn valid_transaction_history_has_no_anomalies() {
         assert_eq!(anomalies("a1 c2", "ax cx"), []);
     }
 
     #[test]
-    fn each_anomaly_is_found() {
+    fn each_kind_of_transaction_anomaly_is_detected() {
         for (copy, side, expected) in [
             ("a1 b2", "ax bx", &[AnomalyKind::AbortedRead][..]),
             ("a1 c2", "ax bx cx", &[AnomalyKind::AbortedRead]),

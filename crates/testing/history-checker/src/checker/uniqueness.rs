@@ -4,7 +4,7 @@ use super::{AnomalyKind, CheckReport, offset_after};
 use crate::events::{Event, RecordRun, UNKNOWN_PRODUCER, Value};
 use std::collections::{BTreeMap, HashMap};
 
-/// The values of one partition, by offset and by producer.
+/// The record values observed in one partition, indexed by offset and by producer.
 #[derive(Default)]
 struct Partition {
     value_by_offset: HashMap<i64, Value>,

@@ -26,7 +26,8 @@ pub(super) struct WordCountVerifier {
     pub(super) rng: SeededRng,
     pub(super) handle: Rc<RefCell<Option<Handle>>>,
     pub(super) has_topics: watch::Sender<bool>,
-    /// `true` if the application has no record cache. A cache would suppress intermediate counts.
+    /// Whether the output must contain every intermediate count of each word. This is `true` if the application has no
+    /// record cache, because a cache suppresses intermediate counts.
     pub(super) expects_every_count: bool,
 }
 
@@ -39,7 +40,8 @@ impl WordCountVerifier {
         retry_until_ok(async || self.write(&client, &stop).await).await;
         loop {
             let counts = retry_until_ok(async || read(&client, COUNTS_TOPIC).await).await;
-            // Read the input last, because a word may still be appended after its producer has timed out.
+            // Read the input topic after the output topic, because a word may still be appended to the input after its
+            // produce request has timed out.
             let words = retry_until_ok(async || read(&client, WORDS_TOPIC).await).await;
             if self.is_complete(&words, &counts)? && self.stores_match_counts(&words).await? {
                 return Ok(words.len() as u64);
@@ -76,8 +78,9 @@ impl WordCountVerifier {
         Ok(newest.values().sum::<i64>() == words.len() as i64)
     }
 
-    /// Returns whether interactive queries to one instance return every final count, both local and remote. A store may
-    /// lag behind its commit.
+    /// Returns whether interactive queries sent to one instance return the final count of every word, whether the count
+    /// is stored on that instance or on another. The result may be `false` for a while, because a state store can lag
+    /// behind the committed output.
     async fn stores_match_counts(&self, words: &Records) -> Result<bool, String> {
         let Some(handle) = self.handle.borrow().clone() else { return Ok(false) };
         for word in VOCABULARY {

@@ -1,7 +1,7 @@
-//! Admin client: creates, expands, configures and deletes topics, and deletes records.
-//!
-//! It has one operation in flight at a time. If the outcome of a change is unknown, it completes a barrier change and
-//! then describes the topics, which must match the state either before or after the uncertain change.
+//! Simulated admin client: creates, expands, configures and deletes topics, and deletes records.
+//! The client has one operation in flight at a time. If the outcome of a change is unknown, the client first completes
+//! a barrier: an unrelated config change whose success proves that the earlier change is no longer pending. It then
+//! describes the topics, which must match the state either before or after the uncertain change.
 
 use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick_random};
 use crate::model::{Change, Key, Topic};
@@ -27,7 +27,8 @@ const TIMEOUT_MS: i32 = 30_000;
 const SOURCE_TOPIC: i8 = 1;
 const RESOURCE_TOPIC: i8 = 2;
 const SET: i8 = 0;
-/// The config that barriers change. It is ignored when configs are compared.
+/// The topic config that the client changes as a barrier, to wait until all earlier changes have finished. This config
+/// is ignored when actual and expected configs are compared.
 const BARRIER_CONFIG: &str = "file.delete.delay.ms";
 
 enum SentRequest {
@@ -36,9 +37,10 @@ enum SentRequest {
         key: Key,
         offset: i64,
     },
-    /// An arbitrary change. Once it succeeds, all earlier changes have either completed or failed.
+    /// A config change that serves only as a barrier: once it succeeds, all earlier changes have either completed or
+    /// failed.
     Barrier,
-    /// A check of whether the connected node has applied the barrier.
+    /// A request that checks whether the connected node's metadata already includes the latest barrier config change.
     BarrierCheck,
     Topics,
     Configs(BTreeMap<String, Topic>),
@@ -50,7 +52,8 @@ pub(crate) struct Admin {
     in_flight: InFlightRequests<SentRequest>,
     /// Whether the outcome of a change is unknown.
     is_outcome_unknown: bool,
-    /// Whether the barrier has completed, so that topic metadata is final.
+    /// Whether the barrier config change has completed, which means that no earlier change can still alter the topic
+    /// metadata.
     is_barrier_done: bool,
     /// Whether the connected node has applied the barrier. Only used in a cluster.
     is_barrier_applied: bool,
@@ -219,8 +222,8 @@ impl Admin {
                 cx.model.topics.on_change_acked(id);
             }
             Some(ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError) => self.mark_outcome_unknown(),
-            // A node retries with the next controller if the previous one did not respond, but the previous one may
-            // have applied the change.
+            // The change may have been applied despite these errors. If a controller does not respond, the node retries
+            // with the next controller, although the first controller may already have applied the change.
             Some(
                 ErrorCode::NotController
                 | ErrorCode::TopicAlreadyExists
@@ -237,7 +240,8 @@ impl Admin {
         (self.is_outcome_unknown, self.is_barrier_done, self.is_barrier_applied) = (true, false, false);
     }
 
-    /// Resolves an unknown outcome: sends a barrier, then lists all topics, then describes their configs.
+    /// Finds out whether a change with an unknown outcome was applied. Sends a barrier config change to wait for
+    /// pending changes, then lists all topics, then describes their configs.
     fn resolve_unknown_outcome(&mut self, cx: &mut SimClientContext<'_>) {
         if self.is_barrier_done && cx.is_cluster && !self.is_barrier_applied {
             let topics = BTreeMap::from([(STATIC_TOPICS[0].to_owned(), Topic::default())]);
@@ -360,7 +364,8 @@ impl Admin {
             }
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_stale_metadata_error(cx, code) => {}
-            // A new leader's high watermark takes time to catch up.
+            // In a cluster, this error is valid because a new leader's high watermark may still be below the requested
+            // offset.
             Some(ErrorCode::OffsetOutOfRange) if cx.is_cluster => {}
             other => cx.model.record_violation(format!("DeleteRecords before {offset} failed with {other:?}")),
         }
@@ -414,7 +419,8 @@ impl Client for Admin {
         if self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Change(_))) {
             self.mark_outcome_unknown();
         }
-        // A lost barrier must be resent, and the next connection may go to another node.
+        // Start the barrier over: its request may have been lost with the connection, and the next connection may go to
+        // a node that has not applied it.
         (self.is_barrier_done, self.is_barrier_applied) = (false, false);
         self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }
@@ -425,7 +431,8 @@ impl Client for Admin {
     }
 
     fn tolerates_late_requests(&self) -> bool {
-        // A late request would make the topic state impossible to determine.
+        // If a request could arrive after its connection closed, it might change a topic at any later time, and the
+        // client could no longer determine the topic's state.
         false
     }
 }

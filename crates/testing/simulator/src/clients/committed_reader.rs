@@ -1,4 +1,5 @@
-//! A `read_committed` consumer that repeatedly reads the ledger topic from the beginning.
+//! A simulated `read_committed` consumer. It repeatedly reads the `ledger` topic, which the transactional producers
+//! write to, from the beginning.
 
 use super::txn_producer::NUMBER_HEADER;
 use super::{Client, InFlightRequests, SimClientContext, decode, is_stale_metadata_error, sessionless_fetch};

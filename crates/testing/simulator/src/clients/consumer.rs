@@ -17,7 +17,8 @@ const EARLIEST_TIMESTAMP: i64 = -2;
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 enum SentRequest {
-    /// The fetch offset and expected lower bounds of each partition in the session.
+    /// A Fetch request. For each partition in the fetch session, holds the fetch offset and the lowest high watermark
+    /// and log start offset that the response may report.
     Fetch(BTreeMap<Key, (i64, OffsetLowerBounds)>),
     Offsets {
         key: Key,
@@ -172,7 +173,7 @@ impl Consumer {
                 | ErrorCode::InvalidFetchSessionEpoch
                 | ErrorCode::FetchSessionTopicIdError,
             ) => {
-                // The session was lost along with the node.
+                // The node lost the fetch session when it went down, so start a new session.
                 return self.reset_session();
             }
             other => return cx.model.record_violation(format!("Fetch failed with {other:?}")),
@@ -245,7 +246,8 @@ impl Consumer {
                 "{key:?}: offset {position} is out of range, although the consumer had read up to it"
             ));
         }
-        // The log start offset may be anywhere up to this offset. Skipped records are read at the end of the run.
+        // The exact log start offset is unknown, but it cannot exceed the highest offset requested by DeleteRecords, so
+        // resume there. Any records that this skips are read at the end of the run.
         let start = cx.model.log(key).delete_records_offset;
         self.positions.insert(key, start.max(position + 1));
         self.reset_session();

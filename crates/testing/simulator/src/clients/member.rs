@@ -1,5 +1,5 @@
-//! Clients that commit offsets: members of a classic group, which rebalance, and standalone committers with a group of
-//! their own.
+//! Simulated clients that commit offsets. There are two kinds: members of a classic consumer group, which take part in
+//! rebalances, and standalone clients that each commit to their own group.
 
 use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode};
 use crate::model::Handle;

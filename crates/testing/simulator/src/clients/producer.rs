@@ -31,9 +31,11 @@ struct Batch {
     is_retry: bool,
     /// Whether the partition had no known records when the batch was created.
     is_first_in_partition: bool,
-    /// The number of node process exits before the batch was created.
+    /// The number of times that a node process had exited when the batch was created. Used to tell whether a node has
+    /// restarted since then.
     prior_node_exits: u64,
-    /// The disk space shortage marker at the time the batch was created.
+    /// The value of `LowDiskPeriods::marker` when the batch was created. Used to tell whether disk space has been low
+    /// since then.
     low_disk_marker: u64,
 }
 
@@ -61,7 +63,8 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// Creates a producer. In a cluster it always uses acks=all, because other batches may be lost with their leader.
+    /// Creates a producer. In a cluster, the producer always uses acks=all, because batches sent with a weaker setting
+    /// may be lost when the leader fails.
     pub(crate) fn new(client_index: usize, options: &Options, mut rng: SeededRng) -> Producer {
         let is_cluster = options.nodes > 1;
         let idempotent = rng.below(3) != 0;
@@ -113,7 +116,8 @@ impl Producer {
             compression: Compression { codec, level: None },
             ..BatchOptions::default()
         });
-        // Occasionally exceed the size that is copied into a response, so that a fetch is sent from the file.
+        // Occasionally make the record too large to be copied into a Fetch response buffer, so that the broker sends it
+        // directly from the segment file.
         let padding = if self.rng.below(6) == 0 { 4_000 } else { self.rng.below(300) as usize };
         for value in &values {
             self.record_counter += 1;
@@ -222,14 +226,13 @@ impl Producer {
     }
 
     /// Handles `OUT_OF_ORDER_SEQUENCE_NUMBER`, which is only valid in these cases:
-    /// - An earlier batch is missing: it is also in flight, or it was sent with acks=1 and lost.
-    /// - The batch was written, but a restart has since lost track of it: Kafka's producer snapshot stores only each
-    ///   producer's last batch.
-    /// - The batch was rejected for lack of disk space: an unknown producer may start at any sequence, including that
-    ///   of the next batch.
-    /// - The leader changed: the first of two batches was rejected by a broker that was not yet the leader, and the
-    ///   second was accepted as the start of an unknown producer. A new tiered partition does the same while it looks
-    ///   up its remote segments.
+    /// - An earlier batch is missing from the log, because it is still in flight or was sent with acks=1 and lost.
+    /// - The batch was already written, but the broker has restarted and no longer recognizes the retry, because
+    ///   Kafka's producer snapshot stores only each producer's last batch.
+    /// - The batch was rejected for lack of disk space, and the next batch was then accepted, because a producer that
+    ///   the broker does not know may start at any sequence number.
+    /// - The batch was rejected by a broker that was not yet the leader, and the next batch was then accepted for the
+    ///   same reason. A new tiered partition causes the same sequence of events while it looks up its remote segments.
     fn on_out_of_order(
         &mut self,
         cx: &mut SimClientContext<'_>,
@@ -256,7 +259,8 @@ impl Producer {
         if earlier {
             self.retry_queue.push_back(batch);
         } else {
-            // Start over with a new producer ID, like a client that cannot know what was written.
+            // Start over with a new producer ID, as a real client does when it cannot tell which of its batches were
+            // written.
             self.id = None;
             self.retry_queue.clear();
         }

@@ -73,7 +73,8 @@ impl SimReplicaMover {
         }
     }
 
-    /// Returns a random replica set, with the preferred leader first. Most sets tolerate the loss of one replica.
+    /// Returns a random replica set, with the preferred leader first. Most of the returned sets are large enough to
+    /// tolerate the loss of one replica.
     fn random_replicas(&mut self) -> Vec<i32> {
         let least = if self.rng.below(8) == 0 { 1 } else { 2 };
         let count = least + self.rng.below((self.nodes - least + 1) as u64) as i32;
@@ -131,7 +132,8 @@ impl Client for SimReplicaMover {
                 cx.model.replicas.reassignments.insert(key, replicas);
             }
             (Some(ErrorCode::None | ErrorCode::NoReassignmentInProgress), None) => {}
-            // These also occur when none of the target brokers is alive, or the controller's disk has failed.
+            // Besides their usual causes, the errors below can occur when none of the target brokers is alive or the
+            // controller's disk has failed.
             (
                 Some(
                     ErrorCode::RequestTimedOut
@@ -161,7 +163,8 @@ impl Client for SimReplicaMover {
     }
 
     fn tolerates_late_requests(&self) -> bool {
-        // A late request would override the most recent reassignment.
+        // A request that arrives after its connection has closed could override a newer reassignment without the model
+        // knowing.
         false
     }
 }

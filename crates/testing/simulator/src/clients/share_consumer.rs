@@ -37,8 +37,8 @@ pub(crate) struct SimShareConsumer {
     id: String,
     epoch: i32,
     next_heartbeat: Monotonic,
-    /// Whether the next heartbeat is a full one, as after a lost response. The coordinator resends the assignment only
-    /// for a full heartbeat.
+    /// Whether the next heartbeat must include all fields, for example because a response was lost. The coordinator
+    /// resends the assignment only in response to such a full heartbeat.
     needs_full_heartbeat: bool,
     assigned: Vec<Key>,
     /// The share session: its partition and the epoch of its next request.
@@ -214,7 +214,8 @@ impl SimShareConsumer {
             self.acquired.push((first, last));
             self.acquired_epoch = context.epoch;
         }
-        // The first responses of a session may be sent before the leader has loaded the share-partition state.
+        // An empty response proves nothing early in a share session, because the leader may not have loaded the
+        // share-partition state yet.
         let is_sure = context.sent_at >= cx.model.share_group.all_available_at()
             && self.session.is_some_and(|(_, epoch)| epoch > 3);
         if cx.is_ending && data.acquired_records.is_empty() && is_sure {
@@ -232,7 +233,7 @@ impl SimShareConsumer {
     fn acknowledge(&mut self, cx: &mut SimClientContext<'_>) {
         let Some((key, epoch)) = &mut self.session else { return self.acquired.clear() };
         let Some((first, last)) = self.acquired.pop() else { return };
-        // Split some of the ranges.
+        // Sometimes acknowledge only part of the acquired range.
         let middle = first + self.rng.below((last - first + 1).unsigned_abs()).cast_signed();
         if middle < last {
             self.acquired.push((middle + 1, last));
@@ -292,8 +293,8 @@ impl SimShareConsumer {
             Some(
                 ErrorCode::InvalidRecordState | ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch,
             ) => self.reset_session(cx),
-            // A leader drops its acquisition locks on each epoch change. As in Kafka, acknowledging records beyond
-            // those acquired since then is an invalid request.
+            // A leader drops its acquisition locks whenever the leader epoch changes. As in Kafka, it then returns
+            // `INVALID_REQUEST` for an acknowledgement of offsets beyond the records acquired in the new epoch.
             Some(ErrorCode::InvalidRequest) if cx.model.leader_epoch(key) > self.acquired_epoch => {
                 self.reset_session(cx)
             }

@@ -16,7 +16,8 @@ use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng, Uuid};
 
 /// The number of keys per producer. No two producers share a key.
 const KEYS: u8 = 6;
-/// The transaction timeout in milliseconds. Time jumps by up to two seconds, and clocks are skewed by minutes.
+/// The transaction timeout in milliseconds. For comparison, simulated time advances by up to two seconds in one step,
+/// and wall clocks can be skewed by minutes.
 const TIMEOUT_MS: i32 = 20_000;
 /// The name of the header that holds a record's unique number.
 pub(crate) const NUMBER_HEADER: &str = "number";
@@ -208,7 +209,8 @@ impl SimTxnProducer {
                 current.should_commit = Some(false);
                 self.check_failure_is_expected(cx, code);
             }
-            // As in Kafka, a leader may still contact a former coordinator that never saw this transactional ID.
+            // As in Kafka, the partition leader may still verify the transaction with a former coordinator that never
+            // saw this transactional ID. Abort the transaction in that case.
             Some(ErrorCode::InvalidProducerIdMapping) if cx.is_cluster => current.should_commit = Some(false),
             _ if is_retriable(code) => self.back_off(cx),
             other => cx.model.record_violation(format!("{}: Produce failed with {other:?}", self.id)),
@@ -225,7 +227,8 @@ impl SimTxnProducer {
                 cx.model.counts.transactions += u64::from(committed);
                 self.on_txn_complete(cx, number, committed);
             }
-            // Retries of a decided commit always succeed, so this transaction was not committed.
+            // Once the coordinator has decided to commit, every EndTxn retry succeeds. These errors therefore prove
+            // that the transaction was not committed.
             Some(
                 ErrorCode::ProducerFenced
                 | ErrorCode::InvalidProducerEpoch
@@ -244,7 +247,8 @@ impl SimTxnProducer {
     /// Checks that a transaction failure is justified: the transaction timed out, or the producer was fenced.
     fn check_failure_is_expected(&self, cx: &mut SimClientContext<'_>, code: i16) {
         let Some(current) = &self.current else { return };
-        // The coordinator uses the wall clock, which may have jumped forward and back.
+        // The coordinator measures the transaction timeout with its wall clock, so allow for the largest forward jump,
+        // even if the clock has since jumped back.
         let latest = cx.now.plus_millis(cx.model.clock_jumps.max_forward_jump_ms(current.prior_clock_jumps));
         let is_late = latest >= current.started_at.plus_millis(i64::from(TIMEOUT_MS));
         if !is_late && !self.may_have_stale_init && !cx.had_disk_fault {

@@ -22,9 +22,11 @@ const MAX_LATE_CONNECTIONS: usize = 16;
 const FORWARDING_CHANNEL: usize = 2;
 /// The channel for replica fetches.
 const REPLICATION_CHANNEL: usize = 3;
-/// The channel for remote log metadata. Fetches of that metadata use the next channel.
+/// The channel for the internal client that accesses remote log metadata. That client's Fetch requests use channel
+/// `REMOTE_METADATA_CHANNEL + 1`.
 const REMOTE_METADATA_CHANNEL: usize = 8;
-/// The first channel of a client application. It uses one channel per API, as if each had its own connection.
+/// The first channel number used by a client application. The application uses one channel per Kafka API, as if each
+/// API had its own connection.
 const FIRST_APP_CHANNEL: usize = 100;
 /// The interval between notifications that a watched node has exited, in milliseconds.
 const WATCH_INTERVAL_MS: i64 = 200;
@@ -78,7 +80,7 @@ struct SimPeerRequest {
     on_response: ResponseCallback,
 }
 
-/// A liveness watch that one node holds on another.
+/// One node's registration to be notified when another node's process exits.
 struct LivenessWatch {
     from: usize,
     port: u16,
@@ -170,7 +172,7 @@ pub(crate) enum NetworkStep {
     AdvanceResponse(PeerConnectionKey),
     /// The next response reaches the requester.
     ReceiveResponse(PeerConnectionKey),
-    /// A frame from an already closed connection arrives.
+    /// A frame that was sent before its connection closed reaches the destination node.
     DeliverLateFrame(usize),
 }
 
@@ -188,7 +190,8 @@ impl NetworkStep {
     }
 }
 
-/// A node whose Fetch responses to applications are delayed while it loses its leaderships.
+/// An injected fault that holds back one node's Fetch responses to applications until after the node has lost its
+/// partition leaderships.
 #[derive(Clone, Copy)]
 struct DelayedFetchResponses {
     machine: usize,
@@ -318,8 +321,8 @@ impl SimNetwork {
         self.late_connections.extend(left.filter(|_| self.allows_late_frames(key)));
     }
 
-    /// Returns whether frames of a closed connection may still arrive. Forwarded metadata changes may not, because the
-    /// model could then no longer determine the metadata state.
+    /// Returns whether frames sent on this connection may still be delivered after it closes. This is not allowed for
+    /// forwarded metadata changes, because the model could then no longer determine the metadata state.
     fn allows_late_frames(&self, key: PeerConnectionKey) -> bool {
         key.1 != FORWARDING_CHANNEL && self.late_connections.len() < MAX_LATE_CONNECTIONS
     }
@@ -386,8 +389,8 @@ impl SimNetwork {
         });
     }
 
-    /// Notifies the watchers of exited processes, which refuse connections. A powered-off or partitioned machine does
-    /// not respond at all.
+    /// Notifies each node that watches a peer whose process has exited, as a refused connection would. No notification
+    /// is sent if the peer's machine is powered off or partitioned, because it then does not respond at all.
     fn notify_watchers(&mut self, now: Monotonic, machines: &[Machine]) {
         let mut watched = std::mem::take(&mut open(&self.mailbox).watches);
         watched.retain(|watched| watched.guard.strong_count() > 0);
@@ -396,16 +399,18 @@ impl SimNetwork {
             let is_partitioned = self.blocked_links.contains(&(from, to)) || self.blocked_links.contains(&(to, from));
             if machines[to].node.is_none() && !machines[to].is_powered_off && !is_partitioned {
                 one.next = now.plus_millis(WATCH_INTERVAL_MS);
-                // Simulated nodes listen before they register.
+                // Pass `true` (the peer was listening earlier), because a simulated node always listens before it
+                // registers.
                 (one.on_exit)(true);
             }
         }
         open(&self.mailbox).watches.append(&mut watched);
     }
 
-    /// Falsely reports to each watcher of a machine, once, that its process has exited. Returns the number of watchers.
+    /// Tells each node that watches machine `at`, once, that the machine's process has exited, although it is still
+    /// running. Returns the number of nodes notified.
     pub(crate) fn report_false_exit(&mut self, at: usize) -> u64 {
-        // Do not hold the mailbox lock: a notified node submits requests.
+        // Release the mailbox lock before notifying, because a notified node submits requests to the same mailbox.
         let mut watched = std::mem::take(&mut open(&self.mailbox).watches);
         let is_target = |one: &&LivenessWatch| one.guard.strong_count() > 0 && Machine::index_for_port(one.port) == at;
         let mut notified = 0;
@@ -432,7 +437,8 @@ impl SimNetwork {
         let outgoing: Vec<PeerConnectionKey> = self.connections.keys().copied().filter(|key| key.0 == at).collect();
         for key in outgoing {
             let Some(line) = self.connections.remove(&key) else { continue };
-            // A node whose controller has just become the active one may have sent a request to itself.
+            // Frames addressed to the exiting node itself are dropped. Such frames can exist because a node whose
+            // controller has just become active may have sent a request to itself.
             let left = line.connection.filter(|link| line.to != at && link.has_frame()).map(|link| (line.to, link));
             self.late_connections.extend(left.filter(|_| self.allows_late_frames(key)));
         }

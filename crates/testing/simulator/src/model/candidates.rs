@@ -1,6 +1,10 @@
-//! Invariants that relate the metadata to the replicas. Every leader candidate has all acknowledged records (I1, I3), a
-//! leader waits for all candidates (I4), and acknowledged records are on two disks (I10). All nodes replay the metadata
-//! log to the same state (I7), in which ISR and ELR are consistent (I8).
+//! Invariants that relate the cluster metadata to the replicas. A leader candidate is a member of the ISR or of the
+//! eligible leader replicas (ELR).
+//! - Every leader candidate has all acknowledged records (I1, I3).
+//! - A leader waits for all candidates before it commits records (I4).
+//! - Acknowledged records are on two disks (I10).
+//! - All nodes replay the metadata log to the same state (I7).
+//! - The ISR and the ELR of each partition are consistent (I8).
 
 use super::Key;
 use metadata::{MetadataImage, PartitionRegistration};
@@ -28,8 +32,9 @@ pub(crate) struct ReplicationInvariants {
 struct AcknowledgedRecords {
     /// The leader candidates in the newest image must have all records before this offset.
     end: i64,
-    /// Later acknowledged end offsets, each with the metadata high watermark at that time. An older image may list a
-    /// node that had already left the ISR.
+    /// Acknowledged end offsets that are not enforced yet, each with the metadata log's high watermark at the time of
+    /// the acknowledgement. An offset is enforced once a metadata image reaches that high watermark, because an older
+    /// image may still list a node that had already left the ISR.
     pending_end_offsets: VecDeque<(Offset, i64)>,
     /// The highest durable end offset that each machine has reached.
     durable_end_offsets: BTreeMap<usize, Offset>,
@@ -84,7 +89,8 @@ impl ReplicationInvariants {
         let Some((_, image)) = self.images.last_key_value() else { return Ok(()) };
         let Some(newest) = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1)) else { return Ok(()) };
         let node = NodeId(at as i32 + 1);
-        // The controller learns of a lost disk from the broker's next registration.
+        // The controller only learns that a disk was replaced when the broker next registers. Until then, the empty
+        // replica may still be listed as a leader candidate.
         let is_loss_unknown =
             new_disk.is_some_and(|disk| image.broker(node).is_none_or(|known| !known.record.log_dirs.contains(&disk)));
         let mut candidates = newest.isr.iter().chain(&newest.elr);
@@ -114,8 +120,8 @@ impl ReplicationInvariants {
         if end > promised.pending_end_offsets.back().map_or(promised.end, |(_, last)| *last) {
             promised.pending_end_offsets.push_back((self.committed, end));
             let disks = promised.durable_end_offsets.values().filter(|durable| durable.0 >= end).count();
-            // A sync that completes after its topic was deleted still acknowledges records, but no node reports that
-            // replica.
+            // Skip the check for a deleted topic. A sync that completes after the deletion still acknowledges records,
+            // but no node reports the replica anymore, so its disk would not be counted.
             let exists = self.images.last_key_value().is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
             if exists && disks < if promised.had_single_replica { 1 } else { MIN_ISR } {
                 return Err(format!(

@@ -2,7 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-/// The range of clock skews after each jump, in milliseconds. Before the first jump, all skews are 0.
+/// For each wall clock jump, the range from the lowest to the highest node clock skew after the jump, in milliseconds.
+/// Before the first jump, all skews are 0.
 #[derive(Debug, Default)]
 pub(crate) struct ClockJumps(Vec<RangeInclusive<i64>>);
 
@@ -15,8 +16,9 @@ impl ClockJumps {
         self.0.len()
     }
 
-    /// Returns the largest forward jump from any clock to any clock at a later time, ignoring the first `count` jumps.
-    /// Different clocks are compared because a coordinator may move.
+    /// Returns the furthest that wall clock time can appear to have jumped forward, ignoring the first `count` jumps.
+    /// Compares each node's clock with every node's later clock, because a transaction's coordinator may move to
+    /// another node.
     pub(crate) fn max_forward_jump_ms(&self, count: usize) -> i64 {
         let (before, since) = self.0.split_at(count);
         let (mut lowest, mut most) = (i64::MAX, 0);

@@ -1,4 +1,5 @@
-//! Committed records are the same on all nodes and stay committed, in partitions (I5) and in the metadata log (I9).
+//! Checks that committed records are identical on all nodes and never become uncommitted. This applies to topic
+//! partitions (I5) and to the metadata log (I9).
 
 use super::Key;
 use raft_runtime::Status;
@@ -19,8 +20,9 @@ pub(crate) struct Committed {
 }
 
 impl Committed {
-    /// Checks a replica whose last committed record ends at `end` and is of `epoch`. Logs that have the same epoch at
-    /// an offset have the same records up to there.
+    /// Checks that a replica's committed records match those of the other replicas. `end` is the end offset of its
+    /// committed records, and `epoch` is the leader epoch of the last one. Comparing epochs is enough, because logs
+    /// with the same epoch at an offset are identical up to that offset.
     pub(crate) fn check_replica(&mut self, key: Key, end: Offset, epoch: LeaderEpoch) -> Result<(), String> {
         let known = self.epochs.entry(key).or_default();
         if known.get(&end) == Some(&epoch) {
@@ -60,7 +62,8 @@ impl Committed {
             return Err(format!("I9: the log of leader {node} ends at {log_end}, but {committed} was committed"));
         }
         if now.leader == node && high_watermark > committed {
-            // The voters may have changed in the same step. At a run's first check, the other nodes are not known yet.
+            // Accept a majority of either the old or the new voter set, because the voters may have changed in this
+            // step. At the first check of a run, the state of the other nodes is not known yet.
             let is_backed = self.has_majority(&before, high_watermark) || self.has_majority(&now, high_watermark);
             if high_watermark > before.high_watermark && !is_backed {
                 return Err(format!(

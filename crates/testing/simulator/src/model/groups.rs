@@ -1,4 +1,5 @@
-//! The model of groups: each partition's committed offset as a register, and partition ownership per generation.
+//! The model of consumer groups. Tracks the committed offset of each partition, and which member owns each partition in
+//! each generation.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The history of one replicated partition, in the history checker's format. This is an independent second check: the
-//! model has already checked each response as it arrived.
+//! Records the history of one replicated partition in the history checker's format. The model already checks each
+//! response as it arrives; the history checker provides an independent second check.
 
 use history_checker::{Acks, AnomalyKind, Event, ProduceOutcome, RecordRun, Span, Tick, UNKNOWN_PRODUCER, Value};
 use std::collections::BTreeMap;
@@ -80,8 +80,9 @@ impl HistoryRecorder {
         let end = records.last().map_or(start, |(offset, _)| offset + 1);
         self.events.push(Event::Log { span, partition: PARTITION, start, end, runs });
         let report = history_checker::check_cluster(&self.events);
-        // As in Kafka, an unknown producer may start at any sequence, so its second batch can be accepted after its
-        // first was rejected. The producer then abandons the first batch.
+        // Ignore a producer's missing first records. As in Kafka, a producer that the broker does not know may start at
+        // any sequence number, so its second batch can be accepted after its first was rejected. The producer then
+        // abandons the first batch.
         match report.anomalies.iter().find(|anomaly| anomaly.kind != AnomalyKind::SkippedFirstRecords) {
             Some(anomaly) => Err(format!("the history has an anomaly: {anomaly}")),
             None => Ok(report.acks_all_records),

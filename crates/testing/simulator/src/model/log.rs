@@ -32,8 +32,8 @@ pub(crate) struct LogModel {
     acked_all: BTreeMap<i64, u64>,
     /// Records acknowledged with acks=1 since the last power loss.
     acked_leader: BTreeMap<i64, u64>,
-    /// Records written since the last power loss whose offsets no client has learned. The log must contain them unless
-    /// it has deleted records.
+    /// Records that are known to have been written since the last power loss, but whose offsets no client has learned.
+    /// The log must contain these records, unless records have been deleted from it.
     assumed_written: BTreeSet<u64>,
     high_watermark: i64,
     log_start: i64,
@@ -42,10 +42,11 @@ pub(crate) struct LogModel {
     inner_log_start: i64,
     /// The highest offset requested by DeleteRecords.
     pub(crate) delete_records_offset: i64,
-    /// The highest offset at which a fully truncated replica has restarted. That replica has no batches or producer
-    /// state from below it.
+    /// The highest offset at which a replica has started a new log after discarding its entire old one. Such a replica
+    /// has no batches and no producer state from below this offset.
     pub(crate) full_truncation_offset: i64,
-    /// Whether a deleted record was retried and a fully truncated replica appended it as new.
+    /// Whether a producer retried an already deleted record, and a replica that had discarded its entire log appended
+    /// the retry as a new record.
     pub(crate) has_reappended: bool,
     /// Whether a retention config can delete segments.
     pub(crate) has_retention: bool,
@@ -109,8 +110,9 @@ impl LogModel {
             return Err(format!("offset {offset} held {known} and holds {value} now"));
         }
         match self.offsets.insert(value, offset).filter(|known| *known != offset) {
-            // Kafka's protocol gives a fully truncated replica no producer state. The history checker does not allow
-            // for that, so drop the history.
+            // A replica that discards its entire log also loses its producer state, as in Kafka, so it can append a
+            // retried record again. The history checker would report that as an anomaly, so discard this partition's
+            // history.
             Some(known) if known.min(offset) < self.full_truncation_offset => {
                 (self.has_reappended, self.history) = (true, None);
                 Ok(())
@@ -195,8 +197,8 @@ impl LogModel {
                 return Err(format!("the log start offset went back from {} to {reported}", floor.log_start));
             }
             self.check_log_start(reported)?;
-            // A leader reports its own log start offset before the whole ISR has reached it. DeleteRecords is only
-            // acknowledged after that.
+            // In a cluster, a reported log start offset is not final: a leader reports its own value before the whole
+            // ISR has reached it. Only the DeleteRecords response waits for the whole ISR.
             if !self.is_replicated {
                 self.log_start = self.log_start.max(reported);
             }
@@ -220,8 +222,8 @@ impl LogModel {
         Ok(())
     }
 
-    /// Registers a batch that was rejected as out of order. After a restart, that is only correct if the batch is in
-    /// the log.
+    /// Records that a batch is assumed to be in the log, because its retry was rejected as out of order after a broker
+    /// restart. That rejection is only correct if the batch was already written.
     pub(crate) fn assume_written(&mut self, values: &[u64]) {
         self.assumed_written.extend(values);
     }

@@ -1,5 +1,6 @@
-//! Cross-node invariants: there is at most one leader per epoch, for the quorum (I9) and for each partition, and a
-//! leader has all acknowledged records (I2).
+//! Checks invariants that span nodes:
+//! - The metadata quorum (I9) and each partition have at most one leader per epoch.
+//! - A leader has all acknowledged records (I2).
 
 use super::Key;
 use metadata::PartitionRegistration;
@@ -61,7 +62,7 @@ impl ObservedLeaders {
         let epoch = view.leader_epoch.0;
         let (newest, leader) = self.leaders.get(&key).copied().unwrap_or((-1, 0));
         if epoch < newest {
-            // A stale leader that has not learned of its successor yet.
+            // Skip a former leader that has not yet learned that it was replaced.
             return Ok(());
         }
         if epoch == newest && leader != at {

@@ -29,7 +29,8 @@ pub enum RiskyScenario {
     IsrShrunk,
     /// The controller rejects an ISR change.
     IsrChangeRejected,
-    /// A partition below min ISR adds an eligible leader replica (ELR, KIP-966).
+    /// A partition whose ISR is smaller than `min.insync.replicas` adds a replica to its eligible leader replicas (ELR,
+    /// KIP-966).
     Eligible,
     /// An ELR member is elected leader.
     ElrMemberElected,
@@ -39,7 +40,8 @@ pub enum RiskyScenario {
     FollowerFullyTruncated,
     /// A node truncates its metadata log.
     MetadataLogTruncated,
-    /// The active controller exits and restarts in the epoch that it led.
+    /// The active controller's process exits, and restarts while the quorum is still in the epoch in which it was the
+    /// leader.
     ControllerRestarted,
     /// The active controller resigns while its node keeps running.
     ControllerResigned,
@@ -175,7 +177,8 @@ impl ScenarioDetector {
         );
     }
 
-    /// Records that a machine's node has exited. If `is_dark`, it lost power and its page cache.
+    /// Records that a machine's node has exited. `is_dark` means that the machine lost power, and with it the contents
+    /// of its page cache.
     pub(crate) fn on_node_exit(&mut self, at: usize, is_dark: bool) {
         self.last_quorum_states.remove(&at);
         self.quorum_log.push_back(format!("node {} exited{}", at + 1, if is_dark { " (power loss)" } else { "" }));

@@ -11,7 +11,7 @@ pub(crate) const LOCK_MS: i64 = 1_000;
 /// The number of deliveries after which a record is archived (`group.share.delivery.count.limit`).
 const MAX_DELIVERIES: i16 = 5;
 
-/// The state at the time a ShareFetch was sent.
+/// What the model knew about a partition when a ShareFetch request was sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShareFetchContext {
     pub(crate) step: u64,
@@ -45,7 +45,8 @@ pub(crate) struct ShareGroupModel {
     records: BTreeMap<(Key, i64), Record>,
     /// The number of lost ShareFetch responses. Each may have used up a delivery attempt.
     lost_responses: i16,
-    /// The time after which no record is locked by a member that has forgotten it, or delayed by a slow object store.
+    /// The time from which every remaining record should be deliverable. Before then, a record may still be locked by a
+    /// member that has abandoned it, or be delayed by a slow object store.
     all_available_at: Monotonic,
 }
 
@@ -96,7 +97,8 @@ impl ShareGroupModel {
         }
     }
 
-    /// Records that a member disconnected or reset its session, so others may acquire its records.
+    /// Records that a member disconnected or reset its share session, which allows other members to acquire the records
+    /// that it held.
     pub(crate) fn leave(&mut self, member: usize, loses_response: bool) {
         self.lost_responses = self.lost_responses.saturating_add(i16::from(loses_response));
         for record in self.records.values_mut() {
@@ -109,7 +111,8 @@ impl ShareGroupModel {
         self.expect_delays(now.plus_millis(LOCK_MS + 100));
     }
 
-    /// Records that, until `until`, an empty response does not mean that no records are left.
+    /// Records that deliveries may be delayed until `until`. Before that time, an empty ShareFetch response does not
+    /// prove that all records were consumed.
     pub(crate) fn expect_delays(&mut self, until: Monotonic) {
         self.all_available_at = self.all_available_at.max(until);
     }

@@ -1,4 +1,5 @@
-//! The model of topics and their configs. Only one client changes them, so changes apply in that client's order.
+//! The model of topics and their configs. Only the admin client changes topics, so changes take effect in the order in
+//! which it sends them.
 
 use std::collections::BTreeMap;
 use types::Uuid;

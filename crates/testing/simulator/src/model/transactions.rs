@@ -1,5 +1,4 @@
-//! The model of the ledger topic, which is compacted and written in transactions.
-//!
+//! The model of the `ledger` topic, a compacted topic that only transactional producers write to.
 //! Each producer has its own keys, runs one transaction at a time, and retries until it learns each outcome. The final
 //! value of each key is therefore known, regardless of crashes and compaction.
 
@@ -36,12 +35,12 @@ pub(crate) struct Entry {
     pub(crate) is_tombstone: bool,
 }
 
-/// The topic and its transactions.
+/// The expected state of the `ledger` topic and of the transactions that write to it.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionModel {
     /// The topic ID and partition count, once the topic is created.
     pub(crate) topic: Option<(Uuid, i32)>,
-    /// The epoch of each transactional id in its last request.
+    /// For each transactional ID, the producer epoch that its most recent request used.
     pub(crate) epochs: BTreeMap<String, i16>,
     txn_states: BTreeMap<u64, ModelTxnState>,
     sent_records: BTreeMap<u64, SentRecord>,
@@ -68,7 +67,8 @@ impl TransactionModel {
         self.txn_states.insert(transaction, ModelTxnState::CommitRequested);
     }
 
-    /// Records a transaction's outcome. Fails if it was aborted after being read as committed.
+    /// Records whether a transaction was committed or aborted. Fails if the transaction was aborted although a
+    /// `read_committed` consumer has already seen its records.
     pub(crate) fn record_outcome(&mut self, transaction: u64, committed: bool) -> Result<(), String> {
         self.txn_states.insert(transaction, if committed { ModelTxnState::Committed } else { ModelTxnState::Aborted });
         if !committed && self.visible_txns.contains(&transaction) {
@@ -118,7 +118,8 @@ impl TransactionModel {
         for (key, number) in &expected {
             match found.get(key) {
                 Some(actual) if actual == number => {}
-                // Tombstones are also removed, once their retention has expired.
+                // A key whose last record is a tombstone may be missing, because compaction removes tombstones once
+                // their retention has expired.
                 None if self.sent_records[number].is_tombstone => {}
                 actual => return Err(format!("key {key} holds {actual:?}, but its last committed record is {number}")),
             }

@@ -293,7 +293,8 @@ impl World {
     /// Breaks a client's connections. Frames that it has already sent may still arrive.
     pub(super) fn disconnect(&mut self, client: usize) {
         let routes = &self.connections[client];
-        // Clients whose requests must not arrive late stay connected while anything is in flight.
+        // If the model cannot handle this client's requests arriving after a disconnect, only disconnect the client
+        // when it has nothing in flight.
         if routes.is_open() && (self.clients[client].tolerates_late_requests() || routes.is_idle()) {
             self.abandon_connections(client);
         }

@@ -149,11 +149,12 @@ impl World {
     /// Returns the machine for the next request of a client that changes metadata. `any` is the default choice.
     fn route_metadata_change(&mut self, client: usize, any: usize) -> Option<usize> {
         let last = self.last_contacted.get(&client).copied();
-        // The admin client stays with the same node, because another may have older metadata.
+        // The admin client keeps using the node that it contacted last, because another node may have older metadata.
         let at = last
             .filter(|last| client == ADMIN && self.connections[client].connection_to(*last).is_some())
             .unwrap_or(any);
-        // The request could overtake a change that the previous node has forwarded, making the final state ambiguous.
+        // Do not switch nodes while the previous node is still forwarding a change to the controller. The new request
+        // could overtake that change, and the final state would be ambiguous.
         if last.is_some_and(|last| last != at && self.peer_network.is_forwarding(last)) {
             return None;
         }
@@ -248,8 +249,8 @@ impl World {
         })
     }
 
-    /// Returns the partitions that are leaderless because all candidates are on wiped disks. They need an unclean
-    /// election by an operator.
+    /// Returns the partitions that have no leader because every replica eligible to lead has lost its disk. Only an
+    /// unclean election by an operator can recover these partitions.
     pub(super) fn leaderless_partitions(&self) -> BTreeSet<Key> {
         let Some(image) = self.running_nodes().find_map(|at| Some(self.machines[at].node.as_ref()?.metadata())) else {
             return BTreeSet::new();
@@ -301,7 +302,8 @@ impl World {
         self.stop(at);
     }
 
-    /// Describes why the cluster has not converged, if it has not: a node is not ready, or a replica is behind.
+    /// Returns the reason why the cluster has not converged yet (a node is not ready, or a replica is behind), or
+    /// `None` if it has converged.
     pub(super) fn unconverged_reason(&self) -> Option<String> {
         self.unconverged_reason_except(&BTreeSet::new())
     }

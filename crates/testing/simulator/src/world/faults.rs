@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// Skews or resets the wall clock, either on all machines or, in a cluster, only on this one.
+    /// Skews or resets the wall clock, either on all machines or, in a cluster, only on machine `at`.
     fn skew_clocks(&mut self, at: usize) {
         self.model.counts.clock_jumps += 1;
         let skew = self.scheduler_rng.below(2_400_000).cast_signed() - 1_200_000;
@@ -73,7 +73,7 @@ impl World {
         self.model.clock_jumps.record(lowest..=highest);
     }
 
-    /// Falsely notifies the watchers of a running node that its process has exited.
+    /// Tells the peers that watch node `at` that its process has exited, although the node is still running.
     fn report_false_exit(&mut self, at: usize) {
         self.trace.record("false exit report", [at as i64, 0, 0, 0]);
         self.model.counts.false_exit_reports += self.peer_network.report_false_exit(at);
@@ -137,7 +137,8 @@ impl World {
         self.model.low_disk_periods.end();
     }
 
-    /// Flips one bit in a random file. A single replica cannot repair this; it can only report it.
+    /// Flips one bit in a random file. A node with the only replica cannot repair the corruption; it can only report
+    /// it.
     fn flip_bit(&mut self, at: usize) {
         let mut files = Vec::new();
         collect_files(&self.machines[at].disk, Path::new("/d1"), &mut files);
@@ -160,8 +161,8 @@ impl World {
         self.maybe_lose_page_cache(at);
     }
 
-    /// Called after the process has exited or failed to start. After a disk fault, data in the page cache may be lost,
-    /// even on a clean shutdown.
+    /// Tells the model that unsynced data may be lost if machine `at` has had a disk fault. After a disk fault, even a
+    /// clean shutdown can lose data in the page cache. Call this after the process has exited or failed to start.
     fn maybe_lose_page_cache(&mut self, at: usize) {
         if self.machines[at].disk.faults_triggered() > 0 {
             self.model.on_power_loss();

@@ -15,8 +15,8 @@ impl World {
             && let Some((version, mut end)) = end_txn(bytes)
         {
             let epoch = self.model.transactions.epochs[end.transactional_id.as_ref()];
-            // In every other run, delay the EndTxn until its producer's next transaction. This rarely happens by
-            // chance.
+            // In runs with an even seed, hold the EndTxn back until its producer has started the next transaction.
+            // Random scheduling alone rarely produces that order.
             if epoch == end.producer_epoch && self.options.seed.is_multiple_of(2) && !self.is_final_phase {
                 return;
             }

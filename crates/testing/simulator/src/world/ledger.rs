@@ -1,5 +1,5 @@
-//! Sets up and verifies the ledger, a compacted topic that is written in transactions. At the end of a run, each key
-//! must hold its last committed value.
+//! Sets up and verifies the `ledger` topic, a compacted topic that transactional producers write to. At the end of a
+//! run, each key must hold its last committed value.
 
 use super::World;
 use crate::clients::{LEDGER_CLIENTS, committed, committed_fetch};
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 const MAX_FETCHES: u64 = 5_000;
 
 impl World {
-    /// Returns whether the ledger's clients are enabled.
+    /// Returns whether this run includes the clients that write and read the transactional `ledger` topic.
     pub(super) fn has_ledger_clients(&self) -> bool {
         LEDGER_CLIENTS.into_iter().any(|client| self.is_client_enabled(client))
     }
@@ -80,7 +80,8 @@ impl World {
                             break;
                         }
                         if next == at {
-                            // The records are not committed yet, or transaction markers are in flight.
+                            // Let the nodes make progress before fetching again: the records are not committed yet, or
+                            // transaction markers are still in flight.
                             self.run_background_once().await;
                         }
                         at = next;

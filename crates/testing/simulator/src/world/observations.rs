@@ -1,5 +1,6 @@
-//! Caches each node's observed state after the last step. Most steps change nothing, so the cross-node checks, which
-//! used to take 80% of the run time, can be skipped.
+//! Caches the state of each node as of the last step. Most steps change no node's state, and comparing with the cache
+//! lets the simulator skip the cross-node checks for those steps. Without the cache, these checks took 80% of the run
+//! time.
 
 use crate::machine::Machine;
 use metadata::MetadataImage;
@@ -8,8 +9,8 @@ use server::PartitionView;
 use std::sync::Arc;
 use types::Offset;
 
-/// The number of check passes after a change. Checking a later node may raise the requirements on an earlier one, so
-/// one pass is not enough.
+/// How many times all nodes are checked after a change. One pass is not enough, because checking one node can raise the
+/// requirements for a node that was checked earlier in the same pass.
 const CHECK_PASSES: u8 = 2;
 
 /// The state of one node that the model reads.
@@ -60,7 +61,8 @@ impl NodeObservation {
     fn from_machine(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
         let node = machine.node.as_ref()?;
         let (image, disk_operations) = (node.metadata(), machine.disk.operations());
-        // The same image implies that the node has not restarted, and therefore the same disk.
+        // If the metadata image is the same object as before, the node has not restarted, so it still has the same disk
+        // and the disk operation counts are comparable.
         let same =
             before.filter(|before| Arc::ptr_eq(&before.image, &image) && before.disk_operations == disk_operations);
         let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);

@@ -21,7 +21,8 @@ use types::ErrorCode;
 const VERIFIER_CLIENT: usize = 99;
 /// The number of steps within which all clients must finish once faults have stopped.
 const MAX_DRAIN_STEPS: u64 = 40_000;
-/// The corresponding step limit for a cluster, which needs more steps for the same amount of time.
+/// The number of steps within which all clients of a cluster must finish once faults have stopped. It is higher than
+/// [`MAX_DRAIN_STEPS`], because a cluster needs more steps for the same amount of simulated time.
 const MAX_CLUSTER_DRAIN_STEPS: u64 = 400_000;
 /// The number of iterations within which a cluster must elect a controller and become ready.
 const MAX_CONVERGE_ITERATIONS: u64 = 20_000;
@@ -110,7 +111,8 @@ impl World {
         let frame = frame::encode_request(R::KEY, version, 1, Some("onlooker"), request);
         let frame = frame.map_err(|error| error.to_string())?;
         let mut at = self.route_request(VERIFIER_CLIENT, &frame);
-        // A large time jump just before the cluster converged may only now expire broker sessions.
+        // The cluster may need to converge again: a large time jump just before it last converged may have expired
+        // broker sessions since then.
         if at.is_none() && self.run_until_converged().await {
             at = self.route_request(VERIFIER_CLIENT, &frame);
         }
@@ -198,7 +200,8 @@ impl World {
         let until = self.trace.step_count() + steps;
         while self.trace.step_count() < until && !self.is_finished() {
             self.step().await;
-            // Checking all clients and nodes in every step would dominate the run time.
+            // Only check every 64th step, because checking all clients and nodes in every step would dominate the run
+            // time.
             if self.trace.step_count().is_multiple_of(64)
                 && self.pending_work().or_else(|| self.unconverged_reason()).is_none()
             {
@@ -215,8 +218,8 @@ impl World {
         }
     }
 
-    /// Ends a run in which some partitions need an operator, which may block any client. All other partitions must
-    /// converge and contain all acknowledged records.
+    /// Ends a run in which the `stranded` partitions have no leader until an operator intervenes. Any client may be
+    /// blocked on those partitions. All other partitions must converge and contain all acknowledged records.
     async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<Key>) {
         self.model.counts.leaderless_runs += 1;
         for _ in 0..MAX_CONVERGE_ITERATIONS {
@@ -237,7 +240,8 @@ impl World {
         clients.find_map(|at| self.clients[at].pending_work()).or_else(|| self.application.as_ref()?.pending_work())
     }
 
-    /// Restarts all nodes once more, using a kind of exit that the run allows. Acknowledged records must survive this.
+    /// Restarts all nodes one last time, stopping them in one of the ways that the run's fault options allow.
+    /// Acknowledged records must survive the restart.
     async fn final_restart(&mut self) {
         let faults = self.options.faults;
         let kind = self.scheduler_rng.below(3);
@@ -320,7 +324,7 @@ impl World {
                     at = records.last().map_or(at, |(last, _)| last + 1);
                     all.extend(records.iter().copied());
                     if records.is_empty() {
-                        // Not committed yet.
+                        // The remaining records are not committed yet, so let the nodes make progress.
                         self.run_background_once().await;
                     }
                 }

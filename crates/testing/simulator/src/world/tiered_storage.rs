@@ -1,5 +1,5 @@
-//! Tiered storage in a run: topic configs, and a simulated day after the run in which all unneeded data must be
-//! deleted.
+//! Tiered storage support for simulation runs. Sets the topic configs, and after the run simulates one idle day, during
+//! which all unneeded local and remote data must be deleted.
 
 use super::World;
 use crate::clients::STATIC_TOPICS;
@@ -19,8 +19,9 @@ const TIME_JUMP_MS: u64 = 300_000;
 const JUMPS_PER_DAY: u64 = 24 * 3_600_000 / TIME_JUMP_MS;
 /// The number of iterations after each jump. A segment upload takes tens of them.
 const ITERATIONS_PER_JUMP: u64 = 60;
-/// The number of iterations after the first two of every 32 jumps. A jump aborts uploads, and cleaning up after them
-/// also takes iterations. With only short windows, some partitions never finish an upload.
+/// The number of iterations to run after the first two of every 32 time jumps, instead of [`ITERATIONS_PER_JUMP`]. A
+/// time jump aborts uploads, and cleaning up after them also takes iterations. Without these longer periods, some
+/// partitions would never finish an upload.
 const EXTENDED_ITERATIONS: u64 = 400;
 const ITERATION_MS: u64 = 10;
 
@@ -45,8 +46,8 @@ impl World {
             store.set_faults(Control::store_faults(self.options.control));
         }
         for leap in 0..JUMPS_PER_DAY {
-            // Most uploads happen now, and the store keeps failing for half of the day. A store that loses objects is
-            // never repaired.
+            // Stop the object store faults only halfway through the simulated day, because most uploads happen during
+            // that day. Under the negative control, the store keeps losing objects until the end.
             if let Some(store) =
                 self.store.as_ref().filter(|_| leap == JUMPS_PER_DAY / 2 && self.options.control.is_none())
             {

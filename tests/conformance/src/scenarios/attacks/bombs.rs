@@ -17,8 +17,9 @@ const SNAPPY: i16 = 2;
 const LZ4: i16 = 3;
 const ZSTD: i16 = 4;
 
-/// The largest allowed zstd window: 128 MiB, which Kafka's producers request at their highest level regardless of batch
-/// size. Each event loop holds one while it decompresses.
+/// The largest zstd window that the broker accepts, in KiB (128 MiB). Kafka's producers request this window at their
+/// highest compression level, regardless of batch size. Each event loop holds one window in memory while it
+/// decompresses.
 const MAX_ZSTD_WINDOW_KIB: u64 = 128 << 10;
 /// The number of event loops that may decompress concurrently in these tests.
 const MAX_EVENT_LOOPS: u64 = 2;
@@ -28,14 +29,17 @@ const MIB: usize = 1 << 20;
 
 /// The number of batches in a request whose total decompressed size exceeds the limit for a single batch.
 const BATCHES_PER_REQUEST: usize = 6;
-/// The number of timestamp lookups that a connection pipelines. The next constant is the number of such connections.
+/// The number of ListOffsets timestamp lookups that each of the [`PIPELINING_CONNECTIONS`] connections sends without
+/// waiting for responses.
 const PIPELINED_LOOKUPS: i32 = 300;
 const PIPELINING_CONNECTIONS: usize = 4;
-/// The number of topics in one lookup. The next constant is the number of connections that send two such lookups.
+/// The number of topics in one multi-topic ListOffsets request. Each of the [`MULTI_TOPIC_CONNECTIONS`] connections
+/// sends two such requests.
 const TOPICS_PER_LOOKUP: usize = 8;
 const MULTI_TOPIC_CONNECTIONS: usize = 2;
 
-/// Returns each bomb's description, codec and payload: one record with a large all-zero value.
+/// Returns the description, codec and payload of each decompression bomb. Each payload decompresses to one record with
+/// a large all-zero value.
 fn bombs() -> Vec<(&'static str, i16, Vec<u8>)> {
     vec![
         ("a gzip bomb of 100 MiB with a wrong checksum", GZIP, gzip(100 * MIB)),
@@ -54,7 +58,7 @@ fn batch(codec: i16, payload: Vec<u8>) -> Vec<u8> {
     HandcraftedBatch { attributes, count: 1, last_offset_delta: 0, payload, ..HandcraftedBatch::new(time, &[]) }.bytes()
 }
 
-pub(in super::super) fn s16_decompression_bombs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn decompression_bombs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "bounded", &[("max.decompressed.message.bytes", "1048576")])?;
@@ -63,8 +67,8 @@ pub(in super::super) fn s16_decompression_bombs(context: &ScenarioContext<'_>) -
         ensure(bytes.len() < MIB, || format!("{description} is too large when compressed: {} bytes", bytes.len()))?;
         let (error, _) = produce(&mut stream, "bounded", ACKS_ALL, &bytes).context(description)?;
         ensure(error != 0, || format!("{description} got past max.decompressed.message.bytes"))?;
-        // By default a record may be as large as a Java array. An accepted bomb must also be harmless when it is read
-        // later.
+        // With the default topic config, a decompressed record may be as large as a Java array, so the broker may
+        // accept the bomb. Reading an accepted bomb later must be harmless too.
         let topic = format!("any{number}");
         create_topic(&mut stream, &topic, &[])?;
         let (error, _) = produce(&mut stream, &topic, ACKS_ALL, &bytes).context(description)?;
@@ -86,7 +90,7 @@ pub(in super::super) fn s16_decompression_bombs(context: &ScenarioContext<'_>) -
     target.finish(context, "bombs of every codec", MAX_RSS_GROWTH_KIB)
 }
 
-pub(in super::super) fn s16_windows(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn zstd_windows(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let mut streams = [connect(&target.node.address)?, connect(&target.node.address)?];
     create_topic(&mut streams[0], "any", &[])?;
@@ -100,8 +104,9 @@ pub(in super::super) fn s16_windows(context: &ScenarioContext<'_>) -> Result<(),
     target.finish(context, "zstd windows of 128 MiB", MAX_EVENT_LOOPS * MAX_ZSTD_WINDOW_KIB + MAX_RSS_GROWTH_KIB)
 }
 
-/// Sends many bombs in one Produce request. Their total decompressed size is subject to the limit for a single batch.
-pub(in super::super) fn s16_many_bombs_in_one_request(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+/// Sends many decompression bombs in one Produce request. The broker must apply the size limit for a single batch to
+/// their combined decompressed size.
+pub(in super::super) fn many_bombs_in_one_request(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let mut stream = connect(&target.node.address)?;
     let bytes = batch(ZSTD, zstd(600 * MIB, 20));
@@ -126,9 +131,10 @@ pub(in super::super) fn s16_many_bombs_in_one_request(context: &ScenarioContext<
     target.finish(context, "bombs in one request", MAX_RSS_GROWTH_KIB)
 }
 
-/// Sends timestamp lookups into a bomb, both pipelined on a few connections and many per request. Each takes about 100
-/// ms, and the event loop must serve other connections between any two.
-pub(in super::super) fn s16_timestamp_lookups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+/// Sends ListOffsets timestamp lookups that make the broker decompress a stored decompression bomb. Some connections
+/// pipeline many requests, and others put many lookups into one request. Each lookup takes about 100 ms, and the event
+/// loop must serve other connections between any two lookups.
+pub(in super::super) fn timestamp_lookups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let mut stream = connect(&target.node.address)?;
     let bytes = batch(ZSTD, zstd(600 * MIB, 20));
@@ -190,8 +196,8 @@ fn zstd(zeros: usize, window_log: u8) -> Vec<u8> {
 fn lz4_bomb(blocks: usize) -> Vec<u8> {
     const MATCH_LENGTH_BYTES: usize = 16_000;
     const TRAILING_LITERALS: usize = 5;
-    // The first literal, the match (4 + 15 from its token, 255 per extension byte, and a final 0), and the last
-    // literals.
+    // The decompressed size of one block: one leading literal, the match, and the trailing literals. The match length
+    // is 4 + 15 from the token, plus 255 for each extension byte except the final 0.
     let plain = 1 + 4 + 15 + 255 * MATCH_LENGTH_BYTES + TRAILING_LITERALS;
     // The last zero is the header count.
     let zeros = blocks * plain - 1;
@@ -211,7 +217,8 @@ fn lz4_bomb(blocks: usize) -> Vec<u8> {
     out
 }
 
-/// The second byte of XXH32 over the descriptor of a frame with independent blocks of 4 MiB.
+/// The LZ4 header checksum for a frame with independent 4 MiB blocks: the second byte of the XXH32 hash of the frame
+/// descriptor.
 const LZ4_HEADER_CHECKSUM_4_MIB: u8 = 0x73;
 
 /// Builds one Snappy block of 64-byte copies in xerial framing. `claim` overrides its declared size.
@@ -273,8 +280,8 @@ impl DeflateBitWriter {
     }
 }
 
-/// Builds a gzip stream of one fixed-Huffman block, with 13 bits per 258 zeros. Its checksum is wrong, which is only
-/// detectable at the end.
+/// Builds a gzip stream with one fixed-Huffman block, which encodes each 258 zeros in 13 bits. The stream's checksum is
+/// wrong, but a reader only finds out after decompressing everything.
 fn gzip(zeros: usize) -> Vec<u8> {
     let mut bits = DeflateBitWriter::default();
     bits.write_bits(0b011, 3);

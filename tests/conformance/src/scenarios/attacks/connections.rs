@@ -28,7 +28,8 @@ const IDLE_MS: &str = "2000";
 /// The pause between bytes on a connection that sends one byte at a time.
 const INTER_BYTE_DELAY: Duration = Duration::from_millis(50);
 
-/// `queued.max.request.bytes` for the partial large frames: one request of `socket.request.max.bytes`.
+/// The value of `queued.max.request.bytes` in the partial-frame attack. It has room for exactly one request of size
+/// `socket.request.max.bytes`.
 const MEMORY_BYTES: usize = 100 << 20;
 /// The number of connections that send part of a nearly maximum-size frame.
 const PARTIAL_FRAME_CONNECTIONS: usize = 100;
@@ -36,13 +37,14 @@ const PARTIAL_FRAME_CONNECTIONS: usize = 100;
 const PARTIAL_FRAME_BYTES: usize = 12 << 20;
 /// A sender that makes no progress for this long counts as backpressured.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(50);
-/// The size of a well-behaved client's record, large enough to need the same request memory.
+/// The size of the well-behaved client's record. It is large enough that its request competes with the attackers for
+/// the shared request memory.
 const LARGE_RECORD_BYTES: usize = 900_000;
 
 /// Sends more partial frames than fit in memory. The node must stay within its stated bound
 /// (`queued.max.request.bytes`, plus one frame, plus 16 KiB per connection), and close stalled connections when another
 /// client needs the memory.
-pub(in super::super) fn s03_partial_large_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.plan()?.with_config("queued.max.request.bytes", &MEMORY_BYTES.to_string());
     let target = NodeUnderAttack::start(context, plan)?;
     let announced = (99_i32 << 20).to_be_bytes();
@@ -53,7 +55,8 @@ pub(in super::super) fn s03_partial_large_frames(context: &ScenarioContext<'_>) 
         stream.set_write_timeout(Some(BACKPRESSURE_TIMEOUT)).context("write timeout")?;
         stream.write_all(&announced).context(format!("giant {number}"))?;
         let mut of_this = 0;
-        // Backpressure and closing the slow connection while others wait are both valid defenses.
+        // Stop when a write fails. The node may either stop reading from this connection or close it while other
+        // clients wait for memory; both are valid defenses.
         while of_this < PARTIAL_FRAME_BYTES && stream.write_all(&part).is_ok() {
             of_this += part.len();
         }
@@ -61,7 +64,8 @@ pub(in super::super) fn s03_partial_large_frames(context: &ScenarioContext<'_>) 
         giants.push(stream);
     }
     target.await_canary_round_trip()?;
-    // This client's frame is too large for the connection's own buffer.
+    // This well-behaved client's frame does not fit in the per-connection buffer, so it needs the shared request memory
+    // that the attackers hold.
     let mut honest = connect(&target.node.address)?;
     let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))]).bytes();
     let started = now();
@@ -79,7 +83,7 @@ pub(in super::super) fn s03_partial_large_frames(context: &ScenarioContext<'_>) 
 
 /// Tests half-open clients, clients that stall mid-frame, and clients that send one byte at a time. Memory use must
 /// follow the bytes sent, not the declared frame size. Each connection must be closed after its timeout.
-pub(in super::super) fn s03_slow_clients(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn slow_clients(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?.with_config("connections.max.idle.ms", IDLE_MS))?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (mut stalled, mut dripping) = (Vec::new(), Vec::new());
@@ -123,7 +127,7 @@ fn is_closed(stream: &mut TcpStream, wait: Duration) -> bool {
 }
 
 /// Opens 10,000 connections that each send one request and then stay idle.
-pub(in super::super) fn s13_ten_thousand_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn ten_thousand_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let connections = raise_fd_limit(context, CONNECTIONS)?;
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let before = resident_kib(&target.node)?;

@@ -22,8 +22,8 @@ const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const PRODUCER_AND_GROUP_COUNT: usize = 100_000;
 /// The number of requests in flight.
 const MAX_IN_FLIGHT: usize = 200;
-/// The memory allowance in bytes for a producer that has written once. The next constant is that for a group with one
-/// committed offset.
+/// The memory allowance in bytes for each producer that has written once. [`GROUP_BYTES_MAX`] is the allowance for each
+/// group with one committed offset.
 const PRODUCER_BYTES_MAX: usize = 512;
 const GROUP_BYTES_MAX: usize = 3 << 10;
 /// The memory allowance in KiB for the records and commits themselves: buffers, indexes, and group records not yet on
@@ -34,7 +34,7 @@ const SCENARIO_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Sends fetches with fake replica IDs. They must return no records, must not affect the high watermark, and must not
 /// add replicas to the partition.
-pub(in super::super) fn s24_fake_replicas(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn fake_replicas(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "followed", &[])?;
@@ -42,7 +42,8 @@ pub(in super::super) fn s24_fake_replicas(context: &ScenarioContext<'_>) -> Resu
     let (error, first) = produce(&mut stream, "followed", ACKS_ALL, &batch)?;
     ensure(error == 0, || format!("produce returned error {error}"))?;
     for replica in REPLICAS {
-        // Try an existing offset, the log end offset, and one far beyond it, as if all of that were replicated.
+        // Fetch at an existing offset, at the log end offset, and far beyond it. Each fetch claims that the fake
+        // replica has all records before that offset.
         for offset in [first, first + 1, first + 1_000_000] {
             let result = fetch_as_replica(&mut stream, replica, offset)?;
             let description = || format!("replica {replica} at offset {offset} got {result:?}");
@@ -81,7 +82,7 @@ fn fetch_as_replica(stream: &mut TcpStream, replica: i32, offset: i64) -> Result
 
 /// Produces with 100,000 producer IDs and commits with 100,000 groups. Each must use little memory while its state is
 /// retained.
-pub(in super::super) fn s47_many_producers_and_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn many_producers_and_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?.with_config("offsets.topic.num.partitions", "1"))?;
     let before = resident_kib(&target.node)?;
     let until = now() + SCENARIO_TIMEOUT;
@@ -89,7 +90,7 @@ pub(in super::super) fn s47_many_producers_and_groups(context: &ScenarioContext<
     create_topic(&mut stream, "written", &[])?;
     send_pipelined(&mut stream, until, "producers", |number| {
         let mut batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"v"))]);
-        // The node assigns small producer IDs, so these are unassigned.
+        // The node assigns small producer IDs, so IDs from one million up have not been assigned to any producer.
         batch.producer = (1_000_000 + number as i64, 0, 0);
         frame(0, 7, number as i32, &produce_body(b"written", 1, &batch.bytes()))
     })?;
@@ -145,8 +146,8 @@ fn send_pipelined(
             ensure(response[..4] == (number as i32).to_be_bytes(), || {
                 format!("{description}: response {number} has the wrong correlation ID")
             })?;
-            // The partition's error code is followed by 24 + 4 bytes in a Produce response, and ends an OffsetCommit
-            // response.
+            // Locate the partition's error code from the end of the response. It is the last field of an OffsetCommit
+            // response, and is followed by 24 + 4 bytes in a Produce response.
             let from_end = if description == "groups" { 2 } else { 2 + 24 + 4 };
             let error = response.len().checked_sub(from_end).and_then(|at| response.get(at..at + 2));
             ensure(error == Some(&[0, 0]), || format!("{description}: request {number} got {response:?}"))?;

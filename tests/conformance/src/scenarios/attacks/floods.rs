@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// The number of topics or partitions in one S08 request.
 const ENTRIES_PER_REQUEST: usize = 1_000_000;
-/// The memory allowance in KiB for handling such a request, beyond its own size. Its 6 to 40 MB are received, decoded
-/// and responded to.
+/// The memory allowance in KiB for handling one request with a million entries, in addition to the request's own size
+/// of 6 to 40 MB. It covers receiving the request, decoding it and building the response.
 const MAX_HUGE_REQUEST_KIB: u64 = 320 << 10;
 /// The number of topics that one Metadata request asks to auto-create.
 const AUTO_CREATED_TOPICS: usize = 20_000;
@@ -26,21 +26,21 @@ const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The partition count of a topic that makes a small Metadata request return a large response.
 const WIDE_TOPIC_PARTITIONS: i32 = 2_000;
-/// The number of Metadata requests per connection. The next constants are the numbers of such connections with and
-/// without a preceding long-poll Fetch, and that Fetch's wait time.
+/// The number of Metadata requests that each connection sends. [`BLOCKED_CONNECTIONS`] connections send them behind a
+/// long-polling Fetch, and [`NON_READING_CONNECTIONS`] connections send them without one.
 const REQUESTS_PER_CONNECTION: i32 = 250;
 const BLOCKED_CONNECTIONS: usize = 12;
 const NON_READING_CONNECTIONS: usize = 250;
 const WAIT_MS: i32 = 3_000;
-/// `queued.max.request.bytes` in MiB for the unread responses test. It bounds their total size, apart from one 60 KiB
-/// response per connection.
+/// The value of `queued.max.request.bytes`, in MiB, in the test with unread responses. The total size of the unread
+/// responses may exceed this limit only by one 60 KiB response per connection.
 const RESPONSE_BUDGET_MIB: u64 = 100;
 const MAX_RESPONSE_KIB: u64 = 60;
 
 /// The number of connections in S14.
 const NON_KAFKA_CONNECTIONS: usize = 2_000;
 
-/// The number of fetch sessions in S48. The next constant is the number of partitions per session.
+/// The number of fetch sessions that attack S48 creates. Each session has [`SESSION_PARTITIONS`] partitions.
 const SESSIONS: usize = 3_000;
 const SESSION_PARTITIONS: usize = 1_000;
 /// The memory allowance for all sessions, in KiB. The node caches at most 200,000 partitions.
@@ -61,7 +61,7 @@ fn expect_response_or_close(stream: &mut TcpStream, bytes: &[u8]) -> Result<(), 
 }
 
 /// Sends requests that name a million topics or partitions, and one that asks to auto-create many topics.
-pub(in super::super) fn s08_huge_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn huge_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?.with_config("num.partitions", "1"))?;
     let names = (0..ENTRIES_PER_REQUEST).flat_map(|number| string(format!("{number:x}").as_bytes()));
     let metadata = [&count(ENTRIES_PER_REQUEST)[..], &names.collect::<Vec<u8>>(), &[0]].concat();
@@ -91,7 +91,7 @@ pub(in super::super) fn s08_huge_requests(context: &ScenarioContext<'_>) -> Resu
 }
 
 /// Floods the node with requests without reading the responses. The node must stop reading.
-pub(in super::super) fn s12_floods_without_reading(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn floods_without_reading(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let all_topics = (-1_i32).to_be_bytes();
     let requests: Vec<u8> =
@@ -132,11 +132,9 @@ pub(in super::super) fn s12_floods_without_reading(context: &ScenarioContext<'_>
     target.finish(context, "floods with unread responses", MAX_RSS_GROWTH_KIB)
 }
 
-/// Queues large responses behind one that is not ready. They must count toward the connection's memory limit, and
-/// arrive in order.
-pub(in super::super) fn s12_responses_queued_behind_delayed_one(
-    context: &ScenarioContext<'_>,
-) -> Result<(), TestError> {
+/// Queues large responses behind a delayed response on the same connection. The queued responses must count toward the
+/// connection's memory limit, and must arrive in order.
+pub(in super::super) fn responses_queued_behind_delayed_one(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let mut stream = connect(&target.node.address)?;
     create_partitioned_topic(&mut stream, "wide", WIDE_TOPIC_PARTITIONS)?;
@@ -161,10 +159,9 @@ pub(in super::super) fn s12_responses_queued_behind_delayed_one(
     target.finish(context, "responses queued behind a delayed one", MAX_RSS_GROWTH_KIB)
 }
 
-/// Leaves large responses unread on many connections. Their total size must be bounded.
-pub(in super::super) fn s12_unread_responses_on_many_connections(
-    context: &ScenarioContext<'_>,
-) -> Result<(), TestError> {
+/// Opens many connections that request large responses and never read them. The memory that the node holds for these
+/// responses must stay bounded.
+pub(in super::super) fn unread_responses_on_many_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.plan()?.with_config("queued.max.request.bytes", &(RESPONSE_BUDGET_MIB << 20).to_string());
     let target = NodeUnderAttack::start(context, plan)?;
     create_partitioned_topic(&mut connect(&target.node.address)?, "wide", WIDE_TOPIC_PARTITIONS)?;
@@ -185,7 +182,7 @@ pub(in super::super) fn s12_unread_responses_on_many_connections(
 }
 
 /// Sends HTTP, TLS and random bytes many times. The node must log only a few lines.
-pub(in super::super) fn s14_non_kafka_traffic(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn non_kafka_traffic(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let payloads = super::frames::non_kafka_payloads();
     for number in 0..NON_KAFKA_CONNECTIONS {
@@ -202,7 +199,7 @@ pub(in super::super) fn s14_non_kafka_traffic(context: &ScenarioContext<'_>) -> 
 }
 
 /// Creates fetch sessions that are never used again.
-pub(in super::super) fn s48_fetch_sessions(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn fetch_sessions(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "there", &[])?;

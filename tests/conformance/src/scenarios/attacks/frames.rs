@@ -1,5 +1,5 @@
-//! Malformed frames, which may close the sender's connection but must not affect other clients (S01, S02, S04 to S07,
-//! S09, S10, S14). Also tests request pipelining.
+//! Attacks with malformed frames (S01, S02, S04 to S07, S09, S10 and S14 in docs/internals/attacks.md). The node may
+//! close the sender's connection, but other clients must not be affected. Also tests request pipelining.
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{count, string};
@@ -68,12 +68,13 @@ fn malformed_frame_cases() -> Vec<(&'static str, Vec<u8>)> {
 pub(in super::super) fn malformed_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     for (description, bytes) in malformed_frame_cases() {
-        // Kafka replaces invalid UTF-8 and responds, and treats an empty topic name as an unknown topic. Rejecting
-        // these is equally valid.
+        // For these frames, the node may either respond or close the connection. Kafka responds: it replaces invalid
+        // UTF-8 and treats an empty topic name as an unknown topic.
         let may_respond = description.ends_with("UTF-8") || description.starts_with("S07");
         for _ in 0..if bytes.len() > 1_000_000 { 2 } else { SENDS_PER_FRAME } {
             let mut stream = connect(&target.node.address)?;
-            // A node that closes early may reset what is still being sent.
+            // The write may fail, because a node that rejects the frame early resets the connection while bytes are
+            // still being sent.
             let sent = stream.write_all(&bytes);
             let closed = sent.map_err(TestError::from).and_then(|()| expect_close(&mut stream));
             if !may_respond && bytes.len() < 100_000 {
@@ -82,7 +83,8 @@ pub(in super::super) fn malformed_frames(context: &ScenarioContext<'_>) -> Resul
         }
         target.await_canary_round_trip().context(description)?;
     }
-    // Stall mid-frame. The node need not close these connections yet, but they must not block others.
+    // Send half a frame and then stall. The node need not close these connections yet, but it must keep serving other
+    // clients.
     let mut halves = Vec::new();
     for _ in 0..SENDS_PER_FRAME {
         let mut stream = connect(&target.node.address)?;

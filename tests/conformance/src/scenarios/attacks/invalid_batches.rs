@@ -103,7 +103,7 @@ fn records() -> Vec<InvalidBatchCase> {
         varint(&mut out, value);
         out
     };
-    // Attributes, timestamp and offset delta, no key, no value.
+    // The start of a record, up to its headers: attributes, timestamp delta, offset delta, null key and null value.
     let to_headers = [0, 0, 0, 1, 1];
     let old = |time: i64| HandcraftedBatch::new(time, &[record(0, Some(b"k"), Some(b"v"))]).bytes();
     vec![
@@ -144,7 +144,7 @@ fn records() -> Vec<InvalidBatchCase> {
     ]
 }
 
-pub(in super::super) fn s17_to_s23_invalid_batches(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn invalid_batches(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "any", &[])?;
@@ -157,7 +157,7 @@ pub(in super::super) fn s17_to_s23_invalid_batches(context: &ScenarioContext<'_>
         let after = list_offset(&mut stream, topic, -1)?;
         ensure(before == after, || format!("{description}: the log end offset changed from {before:?} to {after:?}"))?;
     }
-    // A valid batch and a harmlessly wrong one are both accepted.
+    // The node must accept a valid batch, and also a batch whose only flaw is a wrong max timestamp, which is harmless.
     for (description, batch) in [
         ("a valid batch", valid_batch()),
         ("a wrong max timestamp", HandcraftedBatch { max_timestamp: 5, ..valid_batch() }),

@@ -1,5 +1,5 @@
-//! Monitors a node during an attack: service for a well-behaved client that produces and fetches, memory use, log
-//! volume and liveness.
+//! Monitors a node during an attack. Checks that the node stays alive, keeps serving a well-behaved client that
+//! produces and fetches, and stays within its limits on memory use and log volume.
 
 use super::requests::{self, ACKS_ALL};
 use conformance::batch_builder::{HandcraftedBatch, record};
@@ -16,10 +16,11 @@ use std::time::Duration;
 
 /// The default limit on resident memory growth during an attack, in KiB, as stated in docs/internals/attacks.md.
 pub(super) const MAX_RSS_GROWTH_KIB: u64 = 64 << 10;
-/// The log lines allowed per second of an attack, plus an initial allowance for its start.
+/// The number of log lines that the node may write per second of an attack. The check adds two seconds' worth for the
+/// start of the attack.
 const MAX_LOG_LINES_PER_SECOND: u64 = 12;
-/// The CPU seconds that the node may use before it completes one round trip of the well-behaved client. Unlike wall
-/// time, this does not depend on machine load.
+/// The most CPU time, in seconds, that the node may use while the well-behaved client waits for one produce-and-fetch
+/// round trip. The limit is on CPU time because, unlike wall time, it does not depend on machine load.
 const MAX_ROUND_TRIP_CPU_SECONDS: f64 = 20.0;
 /// The clock ticks per second in `/proc`, on every Linux system.
 const TICKS_PER_SECOND: f64 = 100.0;

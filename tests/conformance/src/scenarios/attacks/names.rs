@@ -1,4 +1,5 @@
-//! Attacks with hostile names: in logs and metrics (S15), and on disk (S46).
+//! Attacks that use malicious topic, group and client names to corrupt logs and metrics (S15) or to reach other files
+//! on disk (S46).
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{
@@ -19,7 +20,8 @@ const MISSING_TOPIC_ERRORS: [i16; 2] = [3, INVALID_TOPIC];
 /// A fake log line that the attack tries to inject.
 const FORGED_LOG_LINE: &str = "2031-01-01T00:00:00Z ERROR forged";
 
-/// Returns names that must not reach a terminal unescaped or start a new log line.
+/// Returns names that contain control characters. The node must escape them, so that they can neither affect a terminal
+/// nor start a new log line.
 fn hostile_names() -> Vec<Vec<u8>> {
     let mut names = vec![
         format!("a\n{FORGED_LOG_LINE}\n").into_bytes(),
@@ -41,7 +43,7 @@ fn frame_with_client_id(client: &[u8], key: i16, version: i16, body: &[u8]) -> V
 }
 
 /// Sends control characters in every client-supplied name: client ID, topic, group, member, config and client software.
-pub(in super::super) fn s15_names_in_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn names_in_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.plan()?)?;
     let address = target.node.address.clone();
     let mut stream = connect(&address)?;
@@ -109,7 +111,7 @@ fn list_dir(dir: &Path) -> Result<BTreeSet<String>, TestError> {
 }
 
 /// Sends topic names that would resolve to another path, another topic's directory, or the node's own files.
-pub(in super::super) fn s46_names_on_disk(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn names_on_disk(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = context.plan()?;
     let data = plan.data.clone();
     let target = NodeUnderAttack::start(context, plan)?;

@@ -8,7 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The `acks` value for acks=all.
 pub(super) const ACKS_ALL: i16 = -1;
-/// The correlation ID of every request here. Only one is in flight at a time.
+/// The correlation ID of every request in this module. One ID is enough because only one request is in flight at a
+/// time.
 const ID: i32 = 9;
 /// The position of the body in a response.
 const BODY: usize = 4;

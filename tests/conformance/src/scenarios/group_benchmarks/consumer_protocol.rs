@@ -14,14 +14,15 @@ use std::time::Duration;
 
 const GROUP: &str = "modern-500";
 const TOPIC: &str = "shared";
-/// The initial partition count. The next constant is the count after the topic is expanded.
+/// The topic's initial partition count. The test later increases it to [`EXPANDED_PARTITIONS`].
 const PARTITIONS: i32 = 1_000;
 const EXPANDED_PARTITIONS: i32 = 1_500;
 /// API key and version.
 const CREATE_TOPICS: (i16, i16) = (19, 2);
 const CREATE_PARTITIONS: (i16, i16) = (37, 0);
-/// The heartbeat rounds within which every partition must have moved, in any arrival order: a new member joins, an
-/// overloaded member is notified and revokes partitions, and a waiting member acquires them.
+/// The maximum number of heartbeat rounds that a rebalance may take, whatever the order in which heartbeats arrive. In
+/// these rounds a new member joins, a member with too many partitions is notified and revokes some, and the waiting
+/// member acquires them.
 const MAX_HEARTBEAT_ROUNDS: usize = 5;
 
 /// Encodes an unsigned varint.
@@ -70,8 +71,8 @@ pub(super) struct HeartbeatResponse {
     assignment: Option<Owned>,
 }
 
-/// Encodes a ConsumerGroupHeartbeat: a full one when joining, and otherwise a minimal one that includes the owned
-/// partitions if they changed.
+/// Encodes a ConsumerGroupHeartbeat request. When the member is joining, the request has all fields. Otherwise it has
+/// only the required fields, plus the owned partitions if they have changed.
 pub(super) fn heartbeat(group: &str, member: &str, epoch: i32, topic: &str, owned: Option<&Owned>) -> Vec<u8> {
     let head = [&[0][..], &compact_string(group), &compact_string(member), &epoch.to_be_bytes()].concat();
     let (no_instance_and_rack, no_regex_and_assignor) = ([0, 0], [0, 0]);

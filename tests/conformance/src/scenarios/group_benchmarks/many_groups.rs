@@ -14,20 +14,21 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// The number of groups. The next constant is the number of members in each.
+/// The number of groups. Each has [`MEMBERS_PER_GROUP`] members.
 const GROUPS: usize = 1_000;
 const MEMBERS_PER_GROUP: usize = 10;
 /// The number of heartbeats that each member would send in a minute.
 const HEARTBEATS_PER_MEMBER: usize = 20;
 /// The heartbeat interval: the Java consumer's default for the classic protocol.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// The number of connections that members share when not heartbeating in real time. The coordinator's cost per
-/// heartbeat is the same as on separate connections.
+/// The number of connections that all members share, unless the test sends heartbeats in real time. Sharing connections
+/// does not change the coordinator's cost per heartbeat.
 const CONNECTIONS: usize = 100;
 /// The classic session timeout in milliseconds, longer than any phase of the scenario.
 const SESSION_MS: i32 = 1_000_000;
 
-/// The number of times that the request kinds alternate, so that changes in machine speed affect them all equally.
+/// The number of slices that the measurement is split into. Each slice measures every request kind in turn, so that
+/// changes in machine speed affect all kinds equally.
 const ALTERNATIONS: u32 = 5;
 
 /// How requests are sent.
@@ -35,7 +36,8 @@ const ALTERNATIONS: u32 = 5;
 enum RequestSchedule {
     /// A fixed number of rounds, as fast as possible.
     Rounds(usize),
-    /// For this duration, each member sends once per [`INTERVAL`] at its own offset, on its own connection.
+    /// For the given duration, each member sends one request per [`INTERVAL`] on its own connection. The members' send
+    /// times are spread across the interval.
     RealTime(Duration),
 }
 
@@ -48,7 +50,7 @@ impl RequestSchedule {
         seconds.map_or(RequestSchedule::Rounds(HEARTBEATS_PER_MEMBER), RequestSchedule::RealTime)
     }
 
-    /// Returns the part of this schedule that runs in one alternation.
+    /// Returns the share of this schedule that runs in one of the [`ALTERNATIONS`] slices of the measurement.
     fn per_alternation(self) -> RequestSchedule {
         match self {
             RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / ALTERNATIONS as usize),
@@ -107,7 +109,8 @@ impl RequestKind {
         Ok(())
     }
 
-    /// Sends each member's request at its own offset in every interval. Returns the number of requests.
+    /// Sends one request per member in every [`INTERVAL`], with the members' send times spread across the interval.
+    /// Returns the number of requests sent.
     fn send_in_real_time(
         &self,
         members: &mut [LoadTestMember],
@@ -144,7 +147,7 @@ struct CpuCost {
 }
 
 impl CpuCost {
-    /// Sends one alternation's requests of a kind and adds their cost.
+    /// Sends the requests of one kind for one slice of the measurement, and adds their CPU cost to the total.
     fn add(
         &mut self,
         pid: u32,
@@ -235,8 +238,8 @@ fn expect_no_error(_: &mut LoadTestMember, mut reply: Fields<'_>) -> Result<(), 
 pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let schedule = RequestSchedule::from_env();
     let plan = super::super::groups::plan(context)?.with_config("socket.listen.backlog.size", "1024");
-    // On separate connections, a group's joins do not arrive back to back, but all members must join the first
-    // generation.
+    // Delay the first rebalance so that all members join the first generation. Their JoinGroup requests use separate
+    // connections, so they do not arrive together.
     let plan = plan.with_config("group.initial.rebalance.delay.ms", "3000");
     // Use a session timeout that survives a slow machine, and compute target assignments without delay.
     let plan = plan.with_config("group.consumer.session.timeout.ms", "60000");
@@ -249,7 +252,8 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
     CLASSIC_JOIN.send_round(&mut classic, &mut connections).context("joins")?;
     CLASSIC_SYNC.send_round(&mut classic, &mut connections).context("syncs")?;
     let mut modern = members("modern", connections.len());
-    // Each join bumps the group epoch, so the first members only converge on their second heartbeat.
+    // Run several rounds: each join bumps the group epoch, so the members that joined first only reach the final epoch
+    // with their second heartbeat.
     (0..3)
         .try_for_each(|_| CONSUMER_HEARTBEAT.send_round(&mut modern, &mut connections))
         .context("joining the KIP-848 groups")?;
@@ -279,7 +283,7 @@ pub(in super::super) fn many_groups(context: &ScenarioContext<'_>) -> Result<(),
         "CPU for {GROUPS} groups of {MEMBERS_PER_GROUP}, {mode}: {classics:.2} us per Heartbeat, {moderns:.2} us per \
          ConsumerGroupHeartbeat, {smallest:.2} us per ApiVersions"
     ));
-    // Allow one CPU clock tick of measurement error per alternation.
+    // Allow a measurement error of one CPU clock tick for each slice of the measurement.
     let grain = f64::from(ALTERNATIONS) * TICK_US / (HEARTBEATS_PER_MEMBER * GROUPS * MEMBERS_PER_GROUP) as f64;
     ensure(classics.max(moderns) <= 2.0 * smallest + grain || node.kind == node::BrokerKind::Kafka, || {
         format!("{classics:.2} and {moderns:.2} us for heartbeats, {smallest:.2} us for an ApiVersions")

@@ -12,7 +12,8 @@ const HOSTS: [&str; 3] = ["one.example", "two.example", "three.example"];
 /// The ports of each host.
 const PORTS: [&str; 2] = ["9092", "9093"];
 
-/// The page's machines, mapped to local directories and ports.
+/// Local stand-ins for the three machines in the guide's cluster page. Each machine is mapped to a local directory and
+/// local ports.
 struct Machines {
     /// Each address in the page, with its local replacement.
     addresses: Vec<(String, String)>,
@@ -83,7 +84,8 @@ impl Machines {
         Ok(())
     }
 
-    /// Runs the block's first line on each machine, and leaves its second line running.
+    /// Runs a two-line code block on each machine: the first command runs to completion, and the second keeps running
+    /// in the background.
     fn start(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
         let [format, serve] = expect_two_lines(block)?;
         self.format_and_start(reader, [format; 3], serve)

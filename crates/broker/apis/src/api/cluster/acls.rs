@@ -20,7 +20,8 @@ use types::ErrorCode;
 const CODE: i16 = ErrorCode::SecurityDisabled.code();
 const NO_AUTHORIZER_FOR_ALTER: &str = "No Authorizer is configured.";
 const NO_AUTHORIZER_FOR_DESCRIBE: &str = "No Authorizer is configured on the broker";
-/// The code that a client sends for an enum value it does not know. Kafka closes the connection on it.
+/// The UNKNOWN code of the ACL enums, which a client sends for a value that it does not recognize. Kafka closes the
+/// connection when a request contains this code.
 const UNKNOWN: i8 = 0;
 /// The controller timeout. As in Kafka, these requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;

@@ -61,7 +61,8 @@ pub(crate) fn handle(
     }
 }
 
-/// Sets the connection's identity unless `requested_identity` is empty, and returns it. See [`IDENTITY`].
+/// Replaces the connection's host and principal with `requested_identity`, unless that is empty. Returns the
+/// connection's resulting identity as a tagged field. See [`IDENTITY`].
 fn identity(caller: &Caller, session: &mut Session, requested_identity: &[u8]) -> Result<UnknownTags, ApiError> {
     if session.needs_authentication() {
         return Err(ApiError::new(
@@ -109,7 +110,8 @@ fn response(context: &NodeContext, caller: &Caller) -> ApiVersionsResponse<'stat
     let served =
         ApiKey::ALL.iter().filter(|key| crate::api::is_enabled_on_listener(**key, caller.is_on_controller_listener()));
     let image = context.image();
-    // librdkafka logs a line whenever it finds these APIs. Kafka advertises them only with a metrics plugin (KIP-714).
+    // Advertise the client telemetry APIs (KIP-714) only if a metrics subscription exists, because librdkafka logs a
+    // line whenever a broker offers them. Kafka likewise advertises them only when a metrics plugin is configured.
     let has_subscription = image.config_resources(CLIENT_METRICS).next().is_some();
     let is_telemetry = |key: &ApiKey| matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
     let api_keys = served.filter(|key| has_subscription || !is_telemetry(key)).filter_map(|&key| {

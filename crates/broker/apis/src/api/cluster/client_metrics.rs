@@ -20,9 +20,11 @@ use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 
 /// The codecs that a client may choose from, in order of preference.
 const CODECS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy];
-/// The maximum decompressed size of a push, as a multiple of `telemetry.max.bytes`. Names repeat and compress well.
+/// The maximum decompressed size of a PushTelemetry payload, as a multiple of `telemetry.max.bytes`. Payloads compress
+/// well because metric names repeat.
 const MAX_DECOMPRESSION_RATIO: usize = 8;
-/// The wildcard for all metrics. It must be the only entry in the response.
+/// The wildcard that subscribes to all metrics. When it is used, it must be the only entry in the response's list of
+/// requested metrics.
 const ALL_METRICS: &str = "*";
 
 pub(crate) fn subscriptions(

@@ -17,7 +17,7 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
     if request.endpoint_type != endpoint_type {
         let (code, reason) = match request.endpoint_type {
             BROKERS | CONTROLLERS => (
-                // Version 0 has no way to request the other endpoint type.
+                // Version 0 has no endpoint type field, so a mismatch is reported as INVALID_REQUEST.
                 if caller.version() == 0 { ErrorCode::InvalidRequest } else { ErrorCode::MismatchedEndpointType },
                 "mismatched endpoint type: ask a broker to describe brokers, and a controller to describe controllers"
                     .to_owned(),

@@ -16,7 +16,8 @@ use types::ErrorCode;
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &DescribeLogDirsRequest<'_>) -> Reply {
     if let Err(error) = caller.check(Operation::Describe, Resource::CLUSTER) {
-        // As in Kafka, older versions have no error field, so their callers just see no log directories.
+        // Older response versions have no top-level error code. As in Kafka, an unauthorized client that uses one of
+        // them gets an empty list of log directories.
         return caller.reply_error(request, &error);
     }
     let requested: Option<BTreeSet<(&str, i32)>> = request

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::ApiError;
 
-/// The timeout for forwarding to the quorum leader. It exceeds the request's own timeout, so that the leader can report
-/// that one.
+/// The timeout for forwarding a request to the quorum leader. It is longer than the timeout inside the request, so that
+/// the leader has time to report its own timeout error.
 const TIMEOUT: Duration = Duration::from_secs(35);
 
 pub(crate) fn add(context: &Arc<NodeContext>, caller: &Caller, request: AddRaftVoterRequest<'_>) -> Reply {
@@ -25,8 +25,8 @@ pub(crate) fn remove(context: &Arc<NodeContext>, caller: &Caller, request: Remov
     change(context, caller, request.into_owned(), async |context, request| context.quorum.remove_voter(request).await)
 }
 
-/// Handles UpdateRaftVoter. Voters send it about themselves and find the leader on their own, so it is not forwarded.
-/// The response names the leader.
+/// Handles UpdateRaftVoter, which a voter sends to update its own information. The request is never forwarded, because
+/// voters locate the leader themselves. The response identifies the current leader.
 pub(crate) fn update(context: &Arc<NodeContext>, caller: &Caller, request: UpdateRaftVoterRequest<'_>) -> Reply {
     let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
     Reply::Deferred(Box::pin(async move {

@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::ErrorCode;
 
-/// The request has no timeout field; this is Kafka's default for admin requests.
+/// How long to wait for the controller. AlterUserScramCredentials has no timeout field, so Kafka's default timeout for
+/// admin requests is used.
 const TIMEOUT_MS: i32 = 60_000;
 
 pub(crate) fn alter(

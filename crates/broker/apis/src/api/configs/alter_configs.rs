@@ -17,7 +17,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::ApiError;
 
-/// These two requests have no timeout field; this is Kafka's default for admin requests.
+/// How long to wait for the controller. AlterConfigs and IncrementalAlterConfigs have no timeout field, so Kafka's
+/// default timeout for admin requests is used.
 const TIMEOUT_MS: i32 = 60_000;
 
 pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: AlterConfigsRequest<'_>) -> Reply {
@@ -68,7 +69,8 @@ pub(crate) fn handle_incremental(
 ) -> Reply {
     let mut request = request.into_owned();
     let is_logger = |resource: &mut AlterConfigsResource<'_>| resource.resource_type == resource::BROKER_LOGGER;
-    // Clients match results by resource, not by position.
+    // The results may be in a different order than the request, because clients match them by resource and not by
+    // position.
     let mut responses = Vec::new();
     request.resources.retain(|resource| {
         let set = resource.configs.iter().filter(|config| config.config_operation == connections::SET);

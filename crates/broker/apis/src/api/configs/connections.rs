@@ -1,5 +1,5 @@
-//! Validates changed TLS and SASL settings on the broker that they apply to, before the controller accepts them,
-//! because they refer to files on that broker. The same goes for the log directories in `cordoned.log.dirs`.
+//! Validates changes to TLS settings, SASL settings and `cordoned.log.dirs` before they are sent to the controller.
+//! Only the affected broker can validate these settings, because they refer to its local files and directories.
 
 use super::describe_configs::resource;
 use crate::Broker;

@@ -56,7 +56,7 @@ fn configs(
 fn is_requested(resource: &DescribeConfigsResource<'_>, name: &str) -> bool {
     match &resource.configuration_keys {
         None => true,
-        // Older clients send an empty list for "all".
+        // Older clients send an empty list of keys to request all configs.
         Some(keys) => keys.is_empty() || keys.iter().any(|key| **key == *name),
     }
 }

@@ -38,8 +38,9 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGrou
     }))
 }
 
-/// Deletes the share groups' state from the share coordinator. Returns the errors of the groups for which this failed,
-/// which are not deleted, and the remaining group IDs.
+/// Deletes the state of the given share groups from the share coordinator.
+/// Returns an error for each group whose state could not be deleted, and the IDs of the groups that can now be deleted.
+/// A group with an error is not deleted.
 async fn delete_share_state(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -51,7 +52,7 @@ async fn delete_share_state(
         ids.iter().map(String::as_str),
         |groups, cx, ids, effects| groups.start_share_group_deletion(cx, ids, effects),
         |reply| if let group_coordinator::Reply::DeletingShareGroups(doomed) = reply { Some(doomed) } else { None },
-        // The deletion itself reports this error.
+        // Ignore a shard error here. The step that deletes the group reports the error.
         |id, _| (id.to_owned(), PartitionsByTopicId::new()),
     );
     let mut errors = Vec::new();

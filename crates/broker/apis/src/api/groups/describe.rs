@@ -65,12 +65,13 @@ described!(consumer_group_describe_response, share_group_describe_response, stre
 pub(crate) struct DescribeParams<'a> {
     pub(crate) ids: &'a [Cow<'a, str>],
     pub(crate) include_operations: bool,
-    /// The request's tagged fields, which may ask for consumer lag.
+    /// The request's tagged fields. A client can use them to request the group's consumer lag.
     pub(crate) tags: &'a UnknownTags,
 }
 
-/// Describes groups. `parts` extracts them from a shard's reply, and `topics` returns the topic names that a
-/// description contains. As in Kafka, a group with a topic that the caller may not describe is hidden entirely.
+/// Describes the requested groups. `parts` extracts the group descriptions from a shard's reply, and `topics` returns
+/// the topic names in one description.
+/// As in Kafka, if the caller may not describe one of a group's topics, the group's entire description is withheld.
 pub(crate) fn describe<G: Described, R: Response + 'static>(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,

@@ -35,7 +35,8 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             let found = groups.iter_mut().filter(|group| group.error_code == 0);
             found.for_each(|group| group.authorized_operations = caller.operations(Resource::group(&group.group_id)));
         }
-        // Older versions report a missing group, or one of another type, as Dead.
+        // In older response versions, a group that does not exist or is not a classic group is reported with the state
+        // Dead instead of an error.
         let found = groups.iter_mut().filter(|group| group.error_code == 0 && group.group_state != "Dead");
         for (group, options) in found.zip(std::iter::repeat(lag.as_deref())) {
             let Some(options) = options else { break };

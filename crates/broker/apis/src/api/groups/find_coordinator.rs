@@ -135,8 +135,8 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
     }))
 }
 
-/// Returns the error for a missing internal topic. It includes the reason if creation failed, because the client keeps
-/// retrying and sees nothing else.
+/// Returns the error for a coordinator whose internal topic does not exist. If creating the topic failed, the message
+/// includes the reason, because a retrying client has no other way to learn it.
 fn missing_topic_error(kind: CoordinatorType, failed: Option<&ApiError>) -> ApiError {
     let reason = match failed {
         Some(failed) => format!("failed to create {}: {}", kind.topic(), failed.message),
@@ -192,7 +192,7 @@ async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Call
     let replicas = format!("{}.replication.factor", kind.configs());
     let number = |name: &str| broker.context.config.get_i64(&format!("{}.{name}", kind.configs()));
     let mut configs = vec![("segment.bytes", number("segment.bytes").to_string())];
-    // The share coordinator prunes its own log.
+    // The share coordinator's topic is not compacted, because that coordinator deletes obsolete records itself.
     configs.push(("cleanup.policy", if kind == CoordinatorType::Share { "delete" } else { "compact" }.to_owned()));
     configs.extend(match kind {
         CoordinatorType::Groups => vec![("compression.type", "producer".to_owned())],
@@ -222,8 +222,8 @@ async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Call
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    // The node creates the topic as itself: a client that looks up a coordinator does not need permission to create
-    // topics.
+    // Create the topic with the node's own identity, so that a client does not need permission to create topics in
+    // order to find its coordinator.
     let response = crate::api::forwarding::send_to_controller(
         &broker.context,
         &caller.as_internal(),
@@ -268,7 +268,7 @@ fn response(version: i16, found: Vec<(String, CoordinatorResult)>) -> FindCoordi
     let one = coordinators.pop().unwrap_or_default();
     FindCoordinatorResponse {
         error_code: one.error_code,
-        // In these versions, and only these, Kafka sets the error message to "NONE" on success.
+        // Match Kafka, which sets the error message to "NONE" on success in the versions that look up a single key.
         error_message: if one.error_code == 0 { Some(Cow::Borrowed("NONE")) } else { one.error_message },
         node_id: one.node_id,
         host: one.host,
@@ -284,7 +284,7 @@ mod tests {
     use types::{ApiError, ErrorCode};
 
     #[test]
-    fn error_explains_why_coordinator_is_unavailable() {
+    fn coordinator_not_available_error_includes_why_topic_creation_failed() {
         let failed = ApiError::new(ErrorCode::InvalidReplicationFactor, "3 replicas need 3 brokers");
         let error = missing_topic_error(CoordinatorType::Groups, Some(&failed));
         assert_eq!(error.code, ErrorCode::CoordinatorNotAvailable, "the error should be retriable");

@@ -35,7 +35,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             match await_submitted(reply).await {
                 Ok(group_coordinator::Reply::List(groups)) => response.groups.extend(groups),
                 Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
-                // A shard that has moved is listed by its new coordinator.
+                // This shard has moved to another broker, which now lists its groups.
                 Err(error) if error.code == ErrorCode::NotCoordinator => {}
                 Err(error) => response.error_code = error.code.code(),
             }

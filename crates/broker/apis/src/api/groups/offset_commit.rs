@@ -54,8 +54,8 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
     )
 }
 
-/// Returns the topics and partitions that exist and that the caller may read, with both name and ID filled in. Error
-/// results for the rest are added to `unknown`.
+/// Returns the topic partitions that exist and that the caller may read, with both the topic name and ID filled in. For
+/// each partition that is missing or unauthorized, adds an error result to `unknown`.
 pub(super) fn filter_valid_topics<'a>(
     caller: &Caller,
     image: &MetadataImage,

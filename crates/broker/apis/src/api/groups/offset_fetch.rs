@@ -1,7 +1,6 @@
 //! OffsetFetch (KIP-447, KIP-709, KIP-848; by topic ID since version 10).
-//!
-//! Consumers request stable offsets before they start reading. A coordinator returns those only after confirming that
-//! it has no successor.
+//! Consumers request stable offsets before they start reading. The coordinator answers such a request only after
+//! confirming that no other broker has taken over as coordinator.
 
 use super::{ShardResult, await_submitted, unexpected_reply_error};
 use crate::request::caller::Caller;
@@ -32,12 +31,14 @@ const TOP_LEVEL_ERROR_MIN_VERSION: i16 = 2;
 /// One requested group.
 struct PendingGroupFetch {
     group_id: String,
-    /// The requested topics and partitions, which carry the error in versions without a top-level error code.
+    /// The requested topics and partitions. Response versions without a top-level error code report a group error on
+    /// each of these partitions.
     topics: Vec<OffsetFetchResponseTopics<'static>>,
     /// The results for unknown topic IDs and for topics that the caller may not describe.
     unknown: Vec<OffsetFetchResponseTopics<'static>>,
     reply: Result<ReplyReceiver<Groups>, ApiError>,
-    /// The leadership that must be confirmed before responding.
+    /// The leader epoch of the offsets partition. If set, this node must confirm that it is still the leader in that
+    /// epoch before responding.
     leadership: Option<LeaderEpochSnapshot>,
 }
 
@@ -167,7 +168,8 @@ fn group_response(
         Err(error) => return failed(version, group_id, requested, error.code.code()),
     };
     if version >= TOPIC_IDS_MIN_VERSION {
-        // Topics that were not requested by ID have no ID yet. Deleted topics have none at all and are omitted.
+        // Fill in the topic IDs that are missing because the topics were not requested by ID. Topics that have been
+        // deleted no longer have an ID and are omitted.
         response.topics.retain_mut(|topic| {
             if topic.topic_id == Uuid::ZERO {
                 topic.topic_id = image.topics().by_name(&topic.name).map_or(Uuid::ZERO, metadata::TopicImage::id);

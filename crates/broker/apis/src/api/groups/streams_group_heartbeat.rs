@@ -68,8 +68,9 @@ fn authorize(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Res
     topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
 }
 
-/// Creates the missing topics before responding, so that the member's next heartbeat returns its tasks. If that fails,
-/// the response includes the reason, since nothing else would tell the application.
+/// Creates the application's missing internal topics and then responds, so that the member's next heartbeat can return
+/// its tasks. If creation fails, the response includes the reason, because the application has no other way to learn
+/// it.
 async fn respond_after_creating(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,

@@ -1,7 +1,7 @@
-//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): the application's own description of its topology.
-//!
-//! Kafka stores it only if a plugin does. Here the group coordinator keeps it in memory, and requests it again from a
-//! member after the coordinator moves.
+//! StreamsGroupTopologyDescriptionUpdate (KIP-1331), with which a Streams application uploads a description of its
+//! topology.
+//! Kafka stores the description only if a plugin is configured. Thalweg's group coordinator keeps the description in
+//! memory. After a coordinator change, the new coordinator asks a member to send it again.
 
 use super::{run_on_group, streams_protocol, unexpected_reply_error};
 use crate::request::caller::Caller;

@@ -1,6 +1,6 @@
-//! DeleteRecords (KIP-107): advances a partition's log start offset. The response is sent once the new offset is on
-//! disk on all in-sync replicas; otherwise the next leader could expose the records again. Segments below it are
-//! removed by the next retention pass.
+//! DeleteRecords (KIP-107): advances a partition's log start offset.
+//! The response is sent once all in-sync replicas have persisted the new log start offset. Otherwise a new leader could
+//! serve the deleted records again. The next retention pass removes the segments below the new offset.
 
 use crate::request::awaited_commits::AwaitedCommits;
 use crate::request::caller::Caller;
@@ -48,13 +48,14 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
     }))
 }
 
-/// Returns the commits to wait for. Acknowledged records must be deletable, so the request waits until they are
-/// committed.
+/// Returns the partitions whose high watermark must advance before the deletion can proceed. A client must be able to
+/// delete any acknowledged record, but a record can be acknowledged before it is committed.
 fn awaited_commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     for (topic, one) in all {
-        // A partition error is reported later, when its log start offset is to be advanced.
+        // Ignore a failed partition lookup here. The error is reported later, by the step that advances the log start
+        // offset.
         if let Ok(partition) = manager.partition_by_name(topic, one.partition_index)
             && (one.offset == HIGH_WATERMARK || one.offset > partition.high_watermark().0)
         {
@@ -64,8 +65,8 @@ fn awaited_commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>)
     commits
 }
 
-/// Requests the new log start offset on each partition. The results of those that accept it stay blank until it is
-/// persisted.
+/// Asks each partition to advance its log start offset. Returns the partial response and the pending deletions. The
+/// result for a pending deletion is a placeholder until the new offset is persisted.
 fn request_start_offsets(
     manager: &ReplicaManager,
     caller: &Caller,
@@ -138,7 +139,8 @@ async fn await_start_offsets(
                 result.low_watermark = low_watermark.0;
                 deleted.push(format!("deleted records of {} before offset {start}", partition.tp));
             }
-            // The next leader may still have the records.
+            // Not all in-sync replicas reached the new log start offset in time. Report a timeout, because a new leader
+            // could still serve the records.
             (ErrorCode::None, Ok(None)) => result.error_code = ErrorCode::RequestTimedOut.code(),
             (ErrorCode::None, Err(ApiError { code, .. })) | (code, _) => result.error_code = code.code(),
         }
@@ -157,8 +159,8 @@ async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletio
             dirs.into_iter().map(|dir| (dir, manager.log_dirs[dir].flusher.request_log_start_checkpoint())).collect();
         let mut is_flushed = BTreeMap::new();
         for (dir, flushed) in flushed {
-            // The request timeout applies only to the other replicas. This is the leader's own work, which Kafka does
-            // synchronously.
+            // Wait for the leader's own flush without a timeout, because Kafka does this step synchronously. The
+            // request timeout applies only to waiting for the other replicas.
             is_flushed.insert(dir, flushed.await == Ok(true));
         }
         for (at, dir) in &open {

@@ -1,6 +1,7 @@
-//! Fetch (KIP-74, KIP-227, KIP-320, KIP-516). Expands the fetch session, bounds each read by the high watermark or last
-//! stable offset, and passes file slices rather than bytes to the connection. Waits on its partitions until `min_bytes`
-//! are available.
+//! Fetch (KIP-74, KIP-227, KIP-320, KIP-516).
+//! The handler resolves the fetch session to a list of partitions and reads each one up to the high watermark or last
+//! stable offset. Records are passed to the connection as file slices instead of being copied. If fewer than
+//! `min_bytes` are available, the request waits for more records.
 
 use crate::Broker;
 use crate::request::awaited_commits::COMMIT_WAIT_MS_MAX;
@@ -47,8 +48,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     let deadline = broker.context.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let signal = Arc::new(Signal::default());
-    // Register here, not inside the future: the very next frame may be a nudge, a Fetch with which the follower
-    // completes this one early (see `followers`).
+    // Register the delayed fetch now, before the future is first polled. The follower's very next request may be an
+    // empty Fetch that asks to complete this fetch early (a "nudge", see `followers`).
     let listed = followers::list(&broker, &plan, &signal);
     Reply::Deferred(Box::pin(async move {
         let _listed = listed;
@@ -62,9 +63,9 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     }))
 }
 
-/// One pass over the plan's partitions.
+/// The result of reading each partition of a Fetch request once.
 pub(crate) struct FetchAttempt {
-    /// One outcome per target, in plan order.
+    /// The read result of each partition, in the order of the fetch plan's targets.
     outcomes: Vec<Result<ReadOutcome, ApiError>>,
     bytes: usize,
     /// Whether there is an error, a diverging epoch or anything else that must be returned immediately.
@@ -91,9 +92,10 @@ impl FetchAttempt {
                     attempt.has_unsynced_records |= read.has_unsynced_records;
                     attempt.is_tiered |= read.is_tiered;
                 }
-                // As in Kafka, an unknown topic does not complete a consumer's fetch early. Clients have no other
-                // backoff and would poll a deleted topic in a tight loop. Followers do back off, and are usually
-                // fetching a new topic that this node is about to learn of.
+                // As in Kafka, an unknown topic does not complete a consumer's fetch early. The fetch wait is the
+                // consumer's only backoff, so it would otherwise poll a deleted topic in a tight loop.
+                // A follower's fetch does complete early, because followers have their own backoff. A follower is
+                // usually fetching a new topic that this node is about to learn of.
                 Err(_) => attempt.must_respond_now |= !target.is_unknown() || plan.follower.is_some(),
             }
             attempt.outcomes.push(outcome);
@@ -102,16 +104,18 @@ impl FetchAttempt {
     }
 
     fn can_complete(&self, plan: &Plan) -> bool {
-        // Kafka always responds immediately to a fetch of only a deleted topic, and a Java consumer then retries
-        // hundreds of times per second. Here only the first response is immediate.
+        // If every requested topic is unknown, respond immediately only the first time that the session requests these
+        // partitions. Kafka responds immediately every time, which makes a Java consumer retry hundreds of times per
+        // second.
         let is_unknown = !plan.has_same_partitions && plan.targets.iter().all(Target::is_unknown);
         let all_rest = plan.targets.is_empty() && plan.is_replica;
         let has_time = plan.max_wait_ms > 0 && (all_rest || !is_unknown);
         self.must_respond_now || self.bytes >= plan.bytes_min || !(has_time || self.waits_for_sync())
     }
 
-    /// Returns whether the fetch waits for an fsync. With acks=1 a record is acknowledged before it is readable, so its
-    /// consumer gets it after the next sync, however short `max_wait_ms` is.
+    /// Returns whether the fetch must wait for an fsync, even if `max_wait_ms` has expired. A record produced with
+    /// acks=1 is acknowledged before it is synced and readable. Waiting for the sync ensures that the consumer receives
+    /// the acknowledged record.
     fn waits_for_sync(&self) -> bool {
         self.has_unsynced_records && self.bytes == 0
     }
@@ -194,7 +198,8 @@ async fn wait_for_bytes(
     let event = if is_follower { Event::Appended } else { Event::RecordsVisible };
     loop {
         watch.plan.add_active_partitions(broker);
-        // Watch first, then read, so that an append between the two is seen by one of them.
+        // Register for notifications before reading. An append that happens in between is then either seen by the read
+        // or triggers a notification.
         watch.partitions().for_each(|partition| partition.watch(signal, event));
         let attempt = FetchAttempt::run(broker, watch.plan);
         let is_nudged = is_follower && signal.take_needs_recheck();

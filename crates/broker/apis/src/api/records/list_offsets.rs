@@ -64,8 +64,9 @@ fn response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsRespons
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
-/// Returns the commits that a consumer's request waits for. Acknowledged records must count for the latest offset and
-/// for timestamp lookups.
+/// Returns the partitions whose pending writes must be committed before a consumer's ListOffsets request is answered.
+/// The latest offset and timestamp lookups must include every acknowledged record, but a record can be acknowledged
+/// before it is committed.
 fn awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
     if request.replica_id != CONSUMER {
@@ -75,7 +76,7 @@ fn awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> Awaited
     let about_the_end =
         |timestamp| matches!(timestamp, special_timestamp::LATEST | special_timestamp::MAX_TIMESTAMP | 0..);
     for (topic, one) in all.filter(|(_, one)| about_the_end(one.timestamp)) {
-        // A partition error is reported by its lookup.
+        // Ignore a failed partition lookup here. The error is reported later, when the partition's offset is looked up.
         if let Ok(partition) = broker.replica_manager.partition_by_name(topic, one.partition_index) {
             commits.add(partition);
         }
@@ -128,7 +129,7 @@ async fn handle_with_yielding<'a>(
 struct OffsetLookup<'a> {
     isolation: Isolation,
     awaited_commits: &'a AwaitedCommits,
-    /// The partitions listed more than once. The next field holds those already reported as duplicates.
+    /// The partitions that the request lists more than once.
     duplicates: BTreeSet<(&'a str, i32)>,
     reported_duplicates: BTreeSet<(&'a str, i32)>,
     /// The result of the tiered storage search for the next partition.
@@ -143,7 +144,7 @@ async fn find_remote_offset(
     one: &ListOffsetsPartition,
 ) -> Result<Option<FoundOffset>, ApiError> {
     let Some(remote) = broker.remote_log_manager.as_ref().filter(|_| one.timestamp >= 0) else { return Ok(None) };
-    // Any error is reported by the regular lookup.
+    // Ignore errors here. The local offset lookup that follows runs the same checks and reports them.
     let is_allowed = caller.check(Operation::Describe, Resource::topic(topic)).is_ok();
     let partition = broker.replica_manager.partition_by_name(topic, one.partition_index);
     let Some(partition) = partition.ok().filter(|partition| is_allowed && partition.has_remote_only_records()) else {

@@ -55,25 +55,27 @@ struct PendingAck {
     partition: Arc<Partition>,
     /// The records that must be committed to acknowledge the batch.
     awaited_records: AwaitedOffset,
-    /// Whether earlier records are also waiting for their commit.
+    /// Whether the partition still had uncommitted records from earlier batches when this batch was appended.
     has_earlier_uncommitted: bool,
     /// The position of the batch's result in the response.
     topic: usize,
     index: usize,
 }
 
-/// The destination of one batch, and what the steps before the append have found out about the batch.
+/// The partition that one batch is appended to, and the results of the transaction and schema checks that run before
+/// the append.
 struct Target {
     partition: Arc<Partition>,
     /// Set if the batch is the first of its transaction in this partition.
     new_transaction: Option<TxnVerificationGuard>,
-    /// Set until the coordinator has confirmed that this transaction includes the partition.
+    /// The batch's transaction, if the coordinator has not yet confirmed that the transaction includes this partition.
     unverified_txn: Option<Transaction>,
     /// Set if a record names a schema that is not registered for the topic.
     schema_error: Option<Box<record::BatchRejection>>,
 }
 
-/// A batch's target, or the reason why the batch is not appended. Slices of these are in request order.
+/// A batch's target, or the reason why the batch cannot be appended. A slice of these results has one entry per batch,
+/// in request order.
 type ProduceTargetResult = Result<Target, ProduceError>;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
@@ -129,7 +131,8 @@ fn append_all(
 ) -> Reply {
     let (mut pending, mut unwritten, mut failed) = (Vec::new(), None, None);
     let mut response = ProduceResponse::default();
-    // A request may carry a thousand batches, and all of them are handled in one iteration of the event loop.
+    // All batches of the request share one decompression limit. A request can carry a thousand batches, and the event
+    // loop is blocked until all of them are handled.
     let mut decompressed_left = MAX_DECOMPRESSED_BATCH_BYTES;
     for topic in request.topic_data.iter().filter(|topic| !topic.partition_data.is_empty()) {
         let mut partition_responses = Vec::with_capacity(topic.partition_data.len());
@@ -169,8 +172,8 @@ fn append_all(
     }
 }
 
-/// Responds to an acks=1 request whose only batch is buffered. Requests pipelined with it are appended before the
-/// buffer is written.
+/// Responds to an acks=1 request once its only batch has been written from the partition's buffer to the log. The write
+/// is deferred so that it also covers the batches of requests pipelined behind this one.
 fn respond_when_written(caller: &Caller, response: ProduceResponse<'_>, partition: Arc<Partition>) -> Reply {
     let (caller, mut response) = (caller.clone(), response.into_owned());
     Reply::Deferred(Box::pin(async move {
@@ -246,8 +249,9 @@ fn respond(
     }))
 }
 
-/// Requests one commit for all batches that still need it, and returns those batches. `signal` fires once all of them
-/// may be committed. Batches that never will be are added to `failed` with their error.
+/// Requests a single group commit for the batches in `pending` that are not committed yet, and returns those batches.
+/// `signal` fires when all of them should be checked again. A batch that can no longer be committed is added to
+/// `failed` with its error.
 fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, failed: &mut Vec<(PendingAck, ApiError)>) -> Vec<PendingAck> {
     signal.wake_after(pending.len());
     let mut group = CommitGroup::default();
@@ -263,16 +267,17 @@ fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, failed: &mut Vec<(Pendin
     pending.into_iter().filter_map(still_open).collect()
 }
 
-/// Waits until the response is polled a second time. A connection polls a response when it is created, and again once
-/// the earlier responses have been sent. Most pipelined batches are committed by then, so they never need a timer or a
-/// waker.
+/// Waits until the response future is polled a second time.
+/// A connection first polls a response when it is created, and polls it again after all earlier responses have been
+/// sent. Most pipelined batches are committed by the second poll, so they never need a timer or a waker.
 async fn until_polled_again(caller: &Caller) {
     let mut is_first = true;
     std::future::poll_fn(|cx| {
         if !std::mem::take(&mut is_first) {
             return Poll::Ready(());
         }
-        // Waking the connection in the middle of a pipeline would prevent it from yielding to other sockets (S16).
+        // Wake the connection only after its last pipelined request. An earlier wake-up would keep the connection from
+        // yielding to other sockets (S16).
         if !caller.has_next_request() {
             cx.waker().wake_by_ref();
         }
@@ -302,8 +307,8 @@ async fn wait_for_acks(
     }
 }
 
-/// Returns a timed-out batch with its error, or `None` if it was committed and only other batches of its request were
-/// not.
+/// Returns the batch with a timeout error if it is still uncommitted. Returns `None` if this batch was committed and
+/// the request timed out only because of other batches.
 fn timeout_error(ack: PendingAck, signal: &Arc<Signal>) -> Option<(PendingAck, ApiError)> {
     ack.partition.unwatch(signal);
     let error = match ack.partition.is_committed(ack.awaited_records) {

@@ -64,7 +64,8 @@ impl AcknowledgingMember<'_> {
                 }
             }
         }
-        // As in Kafka, a partition without acknowledgements gets a result only if other partitions have some.
+        // As in Kafka, a partition listed without acknowledgements gets a result only if the request has
+        // acknowledgements for another partition.
         settling.results.extend(empty_partitions.into_iter().filter(|_| !has_no_acks).map(|tp| (tp, Ok(()))));
         settling
     }
@@ -90,7 +91,7 @@ impl AcknowledgingMember<'_> {
         let now = coordinators.context.clock.monotonic();
         let outcome = share_partition
             .with_state(coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
-        // While the share partition is loading, no records have been acquired from this leader.
+        // The share partition is still loading, so this leader cannot have delivered the records being acknowledged.
         let never_delivered = || ApiError::new(ErrorCode::InvalidRecordState, "these records were never delivered");
         let write = outcome.ok_or_else(never_delivered)??;
         let records = batches.iter().map(|batch| batch.last.abs_diff(batch.first) + 1);

@@ -91,7 +91,8 @@ async fn await_acks(settling: Option<PendingShareAcks>) -> AcknowledgeResults {
     }
 }
 
-/// Delays the error for a client that cannot get a session yet, because it retries immediately.
+/// Returns a delayed error reply for a client that cannot get a share session yet. The delay acts as a backoff, because
+/// the client retries immediately.
 fn delayed_error_reply(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -180,7 +181,7 @@ fn prepare_fetch(
     Ok((plan, settling))
 }
 
-/// Returns the session's current partitions. Each request starts with a different one, so that none is starved.
+/// Returns the partitions in the share session. The order is rotated on each request, so that no partition is starved.
 fn session_partitions(
     broker: &Arc<Broker>,
     cx: &mut ConnContext<Session>,
@@ -245,20 +246,22 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> AcquireAtte
     let _watch = WatchGuard { targets: &plan.targets, signal: &signal };
     let mut remote_reads: Vec<RemoteRead> = Vec::new();
     loop {
-        // Watch first, then read, so that a change between the two is seen by one of them.
+        // Register for notifications before reading. A change that happens in between is then either seen by the read
+        // or triggers a notification.
         for share_partition in plan.targets.iter().filter_map(|target| target.share_partition.as_ref().ok()) {
             share_partition.partition.watch(&signal, Event::RecordsVisible);
             share_partition.watch(&signal);
         }
         let is_over = broker.context.clock.monotonic() >= plan.deadline;
         let has_failed = remote_reads.iter().any(|remote_reads| remote_reads.read.is_err());
-        // Tiered storage is always read once. Another member may acquire those records first, so it is read again as
-        // long as there is time and the store works.
+        // The first read from tiered storage is always allowed. Another member may acquire the records before that read
+        // completes, so further reads are allowed until the deadline passes, a read fails or `MAX_REMOTE_READS` is
+        // reached.
         let may_read_remote =
             remote_reads.is_empty() || (remote_reads.len() < MAX_REMOTE_READS && !is_over && !has_failed);
         let attempt = RecordAcquirer::new(&broker.coordinators, plan, &remote_reads).acquire(is_over, may_read_remote);
         if let Some(missing) = attempt.needs_remote {
-            // Nothing has been acquired yet.
+            // This attempt acquired no records, so the member holds no locks while it waits for the remote read.
             remote_reads.push(tiered::fetch_remote(broker, caller, plan, missing).await);
             continue;
         }

@@ -71,7 +71,8 @@ pub(super) async fn initialize_and_report(
     report_initialized(&broker, &group, &outcomes);
 }
 
-/// Reports to the group which states failed to initialize (first element) and which succeeded (second).
+/// Reports the results of share state initialization to the group. `outcomes[0]` lists the partitions that failed, and
+/// `outcomes[1]` lists the partitions that were initialized.
 pub(super) fn report_initialized(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2]) {
     let Ok(index) = GroupCoordinator::partition_for(&broker.context.image(), group) else { return };
     for (topics, is_initialized) in outcomes.iter().zip([false, true]).filter(|(topics, _)| !topics.is_empty()) {

@@ -23,8 +23,9 @@ type RequestsByTopic = Vec<(Uuid, Vec<(i32, ShareStateRequest)>)>;
 /// The error code, the error message and the shard's reply.
 type PartitionOutcome = (i16, Option<Cow<'static, str>>, Said);
 
-/// Submits each partition's request and responds once all shards have replied. As in Kafka, a request with no group ID
-/// gets an empty response. So does one that lists a topic without partitions, except for Initialize (see [`collect_if_valid`]).
+/// Submits each partition's request to its share coordinator shard, and responds once all shards have replied.
+/// As in Kafka, the response is empty if the request has no group ID. Except for InitializeShareGroupState, the
+/// response is also empty if the request lists a topic without partitions (see [`collect_if_valid`]).
 fn submit_and_respond<T: 'static, R: Response + 'static>(
     coordinators: &Coordinators,
     caller: &Caller,

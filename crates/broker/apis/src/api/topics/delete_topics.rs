@@ -15,7 +15,8 @@ use types::{ApiError, Uuid};
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
-    // DELETE on the cluster covers all topics. The second call records the decision in the audit log.
+    // DELETE permission on the cluster covers all topics. `is_authorized` does not write to the audit log, so `check`
+    // is called as well to record an allowed deletion.
     let may_delete_all = caller.is_authorized(Operation::Delete, Resource::CLUSTER)
         && caller.check(Operation::Delete, Resource::CLUSTER).is_ok();
     if !may_delete_all {
@@ -37,8 +38,8 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Delet
     })
 }
 
-/// Authorizes the deletion of one topic. A caller that may not describe it learns neither whether it exists nor the
-/// name behind its ID.
+/// Authorizes the deletion of one topic. If the caller may not describe the topic, the error reveals neither whether
+/// the topic exists nor which name belongs to a topic ID.
 fn check(
     caller: &Caller,
     image: &MetadataImage,

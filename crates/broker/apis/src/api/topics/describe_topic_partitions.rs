@@ -52,7 +52,8 @@ fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitio
         }
         match image.topics().by_name(name) {
             Some(topic) => page.add_topic(broker, &image, topic, first),
-            // Skip a missing topic when listing all topics; one that the client named gets an error.
+            // Skip a missing topic when listing all topics. A missing topic that the client requested by name gets an
+            // error instead.
             None if request.topics.is_empty() => {}
             None => page.add_unknown(name),
         }
@@ -76,8 +77,8 @@ fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitio
     caller.reply_now(&page.response)
 }
 
-/// Returns the response for a cursor that does not point to a partition of a requested topic: an error for each topic,
-/// in request order.
+/// Builds the response for an invalid cursor, meaning one that does not point to a partition of a requested topic. The
+/// response has an error for each requested topic, in request order.
 fn invalid_cursor_response<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) -> DescribeTopicPartitionsResponse<'a> {
     let topics = request.topics.iter().map(|topic| DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),

@@ -39,7 +39,8 @@ pub(crate) fn handle(
     software: Option<&ClientSoftware>,
     request: MetadataRequest<'_>,
 ) -> Reply {
-    // Producers and consumers name their topics. Other requests get only unfenced brokers.
+    // List recently fenced brokers only for librdkafka producers and consumers, which request specific topics. All
+    // other requests get only unfenced brokers.
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let listed =
         if names_topics && software.is_some_and(is_librdkafka) { Listed::WithRecentlyFenced } else { Listed::Unfenced };
@@ -112,8 +113,8 @@ fn add_authorized_operations(
     resp.topics.extend(denied);
 }
 
-/// Removes the topics that the caller may not describe. Returns an error for each that it requested explicitly, which
-/// reveals neither whether the topic exists nor the name behind its ID.
+/// Removes the topics that the caller may not describe, and returns an error for each of them that was requested
+/// explicitly. The errors reveal neither whether a topic exists nor which name belongs to a topic ID.
 fn remove_unauthorized(
     caller: &Caller,
     image: &MetadataImage,
@@ -147,8 +148,8 @@ fn remove_unauthorized(
     }
 }
 
-/// Rejects a lookup by topic ID in versions 10 and 11, which have the field although no broker supported it yet. The
-/// response contains only the topic errors.
+/// Rejects a lookup by topic ID in Metadata versions 10 and 11. These versions have a topic ID field, but no broker
+/// ever supported it there. The response contains only the topic errors.
 fn topic_ids_unsupported(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
     let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
@@ -248,7 +249,8 @@ fn unknown_id(topic_id: Uuid) -> MetadataResponseTopic<'static> {
 /// Returns the result for an unknown topic name. `created` is the outcome of auto-creation, if attempted.
 fn unknown_name(name: &str, created: Option<ErrorCode>) -> MetadataResponseTopic<'static> {
     let code = match created {
-        // Created, but not in this image yet. The client will retry.
+        // The topic was created, but is not in this node's metadata image yet. LEADER_NOT_AVAILABLE makes the client
+        // retry.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => ErrorCode::LeaderNotAvailable,
         Some(denied_topic) => denied_topic,
         None if ::metadata::check_topic_name(name).is_err() => ErrorCode::InvalidTopicException,

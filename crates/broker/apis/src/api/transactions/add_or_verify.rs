@@ -1,6 +1,7 @@
-//! Adds partitions to a transaction, or verifies that they are in it. KIP-890 clients do not add partitions themselves:
-//! the leader of a partition, or of a group's offsets partition, adds it before the transaction's first record is
-//! written. For older clients the leader verifies that they did, so that no transaction hangs forever.
+//! Adds partitions to a transaction, or verifies that they have already been added.
+//! KIP-890 clients do not add partitions themselves. Instead, the partition leader adds the partition before it writes
+//! the transaction's first record. This also applies to a group's offsets partition.
+//! For older clients, the leader verifies that the client has added the partition. This prevents hanging transactions.
 
 use super::run_on_shard;
 use coordinator_core::Transaction;
@@ -22,7 +23,8 @@ use types::{ApiError, ErrorCode, NodeId};
 const VERSION: i16 = 5;
 /// The request timeout for a coordinator on another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to keep retrying while the coordinator moves. After that, the client retries.
+/// How long the broker keeps retrying while the transaction coordinator moves to another node. After that, retrying is
+/// left to the client.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The backoff between retries.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);

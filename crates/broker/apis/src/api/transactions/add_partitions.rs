@@ -94,8 +94,8 @@ fn add(
     }
 }
 
-/// Adds the partitions and returns an outcome for each. If any does not exist, or `client` may not write to it, none is
-/// added.
+/// Adds the partitions to the transaction and returns an error code for each. If any partition does not exist, or
+/// `client` may not write to it, no partition is added.
 async fn validate_and_add(broker: &Broker, client: Option<&Caller>, add: &Add) -> Vec<ErrorCode> {
     if let Err(api_error) = check_id(&add.id) {
         return vec![api_error.code; add.partitions.len()];
@@ -159,7 +159,8 @@ pub(crate) fn handle_offsets(broker: &Arc<Broker>, caller: &Caller, request: &Ad
     let producer = (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        // Producers send this request before they look for the group coordinator, which would create its topic.
+        // Create the offsets topic if it is missing. It is normally created by FindCoordinator, but producers send
+        // AddOffsetsToTxn before they look up the group coordinator.
         let created = ensure_internal_topic(&broker, CoordinatorType::Groups, &caller).await;
         let code = match created.and_then(|()| GroupCoordinator::partition_for(&broker.context.image(), &group)) {
             Ok(index) => {

@@ -127,7 +127,7 @@ pub(crate) fn handle_list(
                     response.transaction_states.extend(admitted.map(listed_state));
                 }
                 Ok(_) => response.error_code = unexpected_reply_error().code.code(),
-                // A shard that has moved is listed by its new coordinator.
+                // This shard has moved to another broker, which now lists its transactions.
                 Err(error) if error.code == ErrorCode::NotCoordinator => {}
                 Err(error) => response.error_code = error.code.code(),
             }

@@ -1,5 +1,5 @@
-//! InitProducerId (KIP-98, KIP-360): assigns a producer ID to an idempotent producer, or to the next producer with a
-//! given transactional ID.
+//! InitProducerId (KIP-98, KIP-360): assigns a producer ID to an idempotent producer, or to a new instance of a
+//! transactional producer.
 
 use super::{check_id, error_for_version, run_with_producer_id, unexpected_reply_error};
 use crate::request::caller::Caller;

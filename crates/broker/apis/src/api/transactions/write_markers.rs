@@ -19,7 +19,8 @@ use types::{ErrorCode, ProducerEpoch, ProducerId};
 const COMMIT_MS_MAX: i64 = 25_000;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
-    // Also allow ALTER, for operators who use Kafka's tool to abort hanging transactions.
+    // Accept ALTER on the cluster as well as CLUSTER_ACTION, so that operators can abort hanging transactions with
+    // Kafka's tool.
     if !caller.is_authorized(Operation::Alter, Resource::CLUSTER)
         && let Err(error) = caller.check(Operation::ClusterAction, Resource::CLUSTER)
     {
@@ -41,8 +42,9 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }))
 }
 
-/// Maps an error to one that a Kafka coordinator retries. It retries a marker only for a few codes; on any other
-/// transient error, such as COORDINATOR_LOAD_IN_PROGRESS, it leaves the transaction open forever.
+/// Maps a transient error to one that a Kafka transaction coordinator retries.
+/// Kafka's coordinator retries a marker only for a few error codes. For any other code, such as
+/// COORDINATOR_LOAD_IN_PROGRESS, it gives up and leaves the transaction open forever.
 fn to_retriable_error(code: ErrorCode) -> ErrorCode {
     use ErrorCode::{
         KafkaStorageError, NotEnoughReplicas, NotEnoughReplicasAfterAppend, RequestTimedOut, UnknownTopicOrPartition,

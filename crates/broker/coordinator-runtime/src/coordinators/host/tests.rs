@@ -138,9 +138,10 @@ fn unreadable_log_closes_shard_without_reload() {
     assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should have been dropped")), ("closed", 0));
 }
 
-/// An operation's records form one batch, which here is larger than one log read.
+/// All records of one operation form a single batch. In this test, that batch is larger than the amount that the loader
+/// reads from the log at a time.
 #[test]
-fn batch_larger_than_read_size_is_reloaded() {
+fn shard_loads_batch_larger_than_one_log_read() {
     let rig = ShardFixture::new();
     rig.load();
     let mut reply = rig.commit_offsets(40_000).unwrap();
@@ -158,7 +159,7 @@ fn batch_larger_than_read_size_is_reloaded() {
 }
 
 #[test]
-fn reply_is_sent_at_high_watermark_and_updates_metrics() {
+fn offset_commit_reply_waits_until_high_watermark_passes_its_record() {
     let rig = ShardFixture::new();
     rig.load();
     let mut reply = rig.commit_offset().unwrap();
@@ -188,8 +189,8 @@ fn closing_shard_flushes_metrics_and_fails_pending_requests() {
     assert_eq!(rig.metrics.groups.offset_commits.get(), 1);
 }
 
-/// Simulates concurrent threads. A host reads its clock right after an append, and this clock replaces the log at that
-/// moment.
+/// A clock that simulates a concurrent leader change. The shard runtime reads its clock right after an append, and this
+/// clock replaces the partition's log at that moment.
 struct LogReplacingClock(Arc<Partition>);
 
 impl std::fmt::Debug for LogReplacingClock {
@@ -211,7 +212,7 @@ impl Clock for LogReplacingClock {
 }
 
 #[test]
-fn i1_later_leaders_high_watermark_does_not_ack_commit() {
+fn offset_commit_is_not_acknowledged_by_high_watermark_of_later_leader() {
     let mut rig = ShardFixture::new();
     let (clock, outbox) = (LogReplacingClock(Arc::clone(&rig.partition)), PostCommitQueue::new(Arc::default()));
     let (partition, image) = (Arc::clone(&rig.partition), MetadataImage::default());

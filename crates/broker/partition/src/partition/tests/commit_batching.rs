@@ -15,7 +15,8 @@ struct LeaderFollowerFixture {
 }
 
 impl LeaderFollowerFixture {
-    /// Returns a leader that has just completed two commits of three requests each, and delays the third for 2 ms.
+    /// Returns a fixture whose leader has just completed two commits of three requests each, and will delay its next
+    /// commit by 2 ms.
     fn with_commit_delay() -> LeaderFollowerFixture {
         let (disk, clock) = (FaultyMemDisk::new(1), Arc::new(ManualClock::default()));
         disk.create_dir(Path::new("/d")).unwrap();
@@ -76,7 +77,7 @@ impl LeaderFollowerFixture {
 }
 
 #[test]
-fn producer_requests_are_batched_for_disk_and_follower() {
+fn commit_delay_holds_back_fsync_and_replication_until_expected_requests_arrive() {
     let pair = LeaderFollowerFixture::with_commit_delay();
     let woken = pair.wait();
     for _ in 0..2 {
@@ -102,7 +103,7 @@ fn batching_delay_expires_without_further_requests() {
 }
 
 #[test]
-fn buffered_records_are_written_before_pagecache_acks() {
+fn switching_to_pagecache_durability_writes_buffered_records_to_the_file() {
     let pair = LeaderFollowerFixture::with_commit_delay();
     (0..2).for_each(|_| pair.produce());
     let written = || pair.disk.file_len(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
@@ -112,7 +113,7 @@ fn buffered_records_are_written_before_pagecache_acks() {
 }
 
 #[test]
-fn producer_requests_are_batched_for_follower_with_pagecache() {
+fn commit_delay_holds_back_replication_with_pagecache_durability() {
     let pair = LeaderFollowerFixture::with_commit_delay();
     use_page_cache(&pair.partition);
     (0..3).for_each(|_| pair.produce());
@@ -125,7 +126,8 @@ fn producer_requests_are_batched_for_follower_with_pagecache() {
     assert!(pair.fetch(9), "the committer should end the delay even with nothing to sync");
 }
 
-/// The committer may be stuck in a sync. That must not make followers fall out of the ISR.
+/// The committer normally ends a batching delay, but it may be stuck in a sync. A follower's fetch must then end the
+/// delay, so that the follower does not fall out of the ISR.
 #[test]
 fn follower_fetch_ends_expired_batching_delay() {
     let pair = LeaderFollowerFixture::with_commit_delay();
@@ -136,7 +138,8 @@ fn follower_fetch_ends_expired_batching_delay() {
     assert!(woken.load(Ordering::Relaxed) == 1 && pair.fetch(6));
 }
 
-/// After an unclean election, an emptied follower may start beyond the leader's log end and has no epoch to compare.
+/// After an unclean election, a follower whose log was fully truncated may fetch from beyond the leader's log end
+/// offset. It has no last fetched epoch, so the leader cannot detect the divergence from the epoch.
 #[test]
 fn fetch_beyond_log_end_does_not_advance_high_watermark() {
     let pair = LeaderFollowerFixture::with_commit_delay();
@@ -146,10 +149,10 @@ fn fetch_beyond_log_end_does_not_advance_high_watermark() {
     assert_eq!(pair.partition.high_watermark(), Offset(6));
 }
 
-/// If notified first, the oldest request wakes its connection before the others are ready, causing three sends per
-/// commit instead of one.
+/// If the oldest request were notified first, it would wake its connection before the later responses are ready. Each
+/// commit would then cause three sends instead of one.
 #[test]
-fn commit_notifies_oldest_request_last() {
+fn commit_notifies_waiting_requests_newest_first() {
     let (pair, notified) = (LeaderFollowerFixture::with_commit_delay(), Arc::new(parking_lot::Mutex::new(Vec::new())));
     for request in 0..3 {
         let notified = Arc::clone(&notified);

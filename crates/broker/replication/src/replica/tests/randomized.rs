@@ -1,5 +1,6 @@
-//! Randomized test with three replicas, a controller and a network that delays messages. Nodes crash, lose unsynced
-//! records and restart, and acknowledged records must survive. With any safety check disabled, some run must fail.
+//! A randomized test with three replicas, a controller and a network that delays messages. Nodes crash, lose unsynced
+//! records and restart. No acknowledged record may be lost.
+//! As a negative control, the test also checks that disabling any one safety check makes at least one run fail.
 
 use super::super::{DisabledSafetyChecks, Follower, IsrProposal, LeaderAndIsr, Replica};
 use std::collections::BTreeMap;
@@ -65,7 +66,7 @@ struct Simulation {
     disabled_checks: DisabledSafetyChecks,
     now: Monotonic,
     nodes: Vec<Node>,
-    /// The controller's partition state. The next field tracks which nodes are registered.
+    /// The partition's leader and ISR as known to the controller.
     leader_and_isr: LeaderAndIsr,
     alive: [bool; NODES],
     network: Vec<Message>,
@@ -208,7 +209,8 @@ impl Simulation {
         self.network.push(Message::Records { fetch_id, offset, records, high_watermark });
     }
 
-    /// Returns the follower, if this is still its latest fetch and it follows in the same epoch.
+    /// Returns the follower that sent fetch `fetch_id`, or `None` if that follower has since sent a newer fetch or
+    /// changed its leader epoch.
     fn awaiting_follower(&mut self, fetch_id: FollowerFetchId) -> Option<&mut Node> {
         let node = &mut self.nodes[fetch_id.follower.node.0 as usize];
         let replica = node.replica.as_ref()?;
@@ -260,7 +262,8 @@ impl Simulation {
         };
         let stays_in_isr =
             |follower: &Follower| follower.broker_epoch.0 < 0 && self.leader_and_isr.isr.contains(&follower.node);
-        // The leader will learn of the newer state, which may be the one it proposed.
+        // Send no response to a stale proposal. The leader will receive the controller's newer state, which may even be
+        // the state that it proposed.
         if !is_newest {
             return;
         }
@@ -408,7 +411,7 @@ fn first_failure(disabled_checks: DisabledSafetyChecks) -> Option<(u64, String)>
 }
 
 #[test]
-fn i1_i2_i6_i10_acknowledged_records_survive_failures() {
+fn acknowledged_records_survive_random_crashes_and_message_delays() {
     assert_eq!(first_failure(DisabledSafetyChecks::default()), None);
 }
 

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use types::{Clock, ConfigError};
 
-/// Opening at least this many partitions at once uses a lot of temporary memory, which is then returned to the
-/// operating system.
+/// If one metadata change opens at least this many partitions, the large amount of temporary memory that this uses is
+/// returned to the operating system afterward.
 const MEMORY_RELEASE_MIN_PARTITIONS: usize = 256;
 
 /// The client policies derived from the metadata: quotas, ACLs and which brokers are listed to clients.
@@ -95,7 +95,7 @@ pub(super) fn new_subscriber(
         policies.on_metadata_change(&config, new, changes, is_first);
         let everything;
         let changes = if first.swap(false, Ordering::AcqRel) {
-            // Topics loaded from a snapshot are not listed as changes.
+            // Treat every topic as changed, because topics loaded from a snapshot are not listed in `changes`.
             everything = changes.with_all_topics(new);
             &everything
         } else {

@@ -1,4 +1,5 @@
-//! Keeps a node's controller registered in the metadata. A controller has no heartbeat that would reveal a missing
+//! Checks periodically that this node's controller is registered in the metadata, and registers it again if it is not.
+//! The check is needed because controllers, unlike brokers, send no heartbeats that would reveal a missing
 //! registration.
 
 use super::TIMEOUT;
@@ -21,8 +22,9 @@ pub(super) struct ControllerRegistrar {
 }
 
 impl ControllerRegistrar {
-    /// Registers the controller again if the metadata lacks this incarnation. A delayed request from a previous
-    /// incarnation may have replaced it, or `metadata.version` did not support such records at the time.
+    /// Registers the controller again if the metadata has no registration for this process.
+    /// That can happen if a delayed request from before a restart replaced the registration, or if `metadata.version`
+    /// did not support controller registrations when this process first registered.
     pub(super) fn ensure_registered(
         &mut self,
         now: Monotonic,

@@ -1,11 +1,11 @@
 //! Decides when a node warns that the controllers have not accepted its registration, and when it gives up.
-//!
-//! A node waits indefinitely for unreachable controllers, because machines start in any order. Kafka times out in that
-//! case too.
+//! If the controllers are unreachable, the node waits indefinitely, because machines may start in any order. Kafka
+//! differs here: it gives up after a timeout even when the controllers are only unreachable.
 
 use types::{ErrorCode, Monotonic};
 
-/// Delay before the first warning (ms). Longer than an election or the expiry of the previous incarnation's session.
+/// How long (ms) registration must keep failing before the first warning. The delay is long enough for a controller
+/// election to finish, or for this broker's session from before a restart to expire.
 const FIRST_WARNING_DELAY_MS: i64 = 5_000;
 /// Interval between warnings (ms).
 const WARNING_INTERVAL_MS: i64 = 30_000;
@@ -21,7 +21,7 @@ pub(super) enum FailureAction {
     GiveUp,
 }
 
-/// The deadlines for one run of consecutive registration failures.
+/// Tracks when to warn and when to give up during a series of consecutive registration failures.
 #[derive(Default)]
 pub(super) struct RegistrationDeadlines {
     next_warning_at: Option<Monotonic>,
@@ -53,7 +53,7 @@ mod tests {
     use super::RegistrationDeadlines;
 
     #[test]
-    fn warns_periodically_and_gives_up_only_on_persistent_rejection() {
+    fn registration_gives_up_only_if_controller_rejects_it_for_the_whole_timeout() {
         let (absent, duplicate) = (ErrorCode::NotController, ErrorCode::DuplicateBrokerRegistration);
         let mut deadlines = RegistrationDeadlines::default();
         for (seconds, code, limit_ms, action) in [

@@ -35,7 +35,8 @@ pub(super) async fn write(
     partitions
 }
 
-/// Writes per-partition lag again under kminion's name. Called after the metrics that have only one name.
+/// Writes the per-partition lag a second time, under the metric name that kminion uses. Call this after writing the
+/// metrics that are not duplicates.
 pub(super) fn write_kminion_lag(partitions: &[GroupPartitionLag], out: &mut PrometheusWriter) {
     let lags = partitions.iter().filter_map(|entry| Some((labels(entry), entry.count.records?)));
     out.write("kminion_kafka_consumer_group_topic_partition_lag", lags);
@@ -45,7 +46,8 @@ fn labels(entry: &GroupPartitionLag) -> [&dyn Display; 3] {
     [&entry.group, &entry.partition, &entry.topic]
 }
 
-/// Returns the committed offset. Ignores negative offsets, which kafkajs commits on a reset to indicate where to start.
+/// Returns the committed offset, or `None` if it is negative. When kafkajs resets a group, it commits a negative value
+/// to indicate where to start, and that value is not a real offset.
 fn committed(entry: &GroupPartitionLag) -> Option<i64> {
     entry.committed.filter(|offset| *offset >= 0)
 }
@@ -67,7 +69,8 @@ fn write_topic_metrics(partitions: &[GroupPartitionLag], now: Timestamp, out: &m
     for entry in partitions {
         let (sum, offsets) = sums.entry((&entry.group, &entry.topic)).or_default();
         sum.add(&entry.count, now);
-        // Clients can commit any offset, so an integer sum could overflow.
+        // Sum as floating point, because clients can commit arbitrarily large offsets and an integer sum could
+        // overflow.
         *offsets += committed(entry).unwrap_or(0) as f64;
     }
     type Value = fn(&(TotalLag, f64)) -> Option<f64>;

@@ -26,7 +26,8 @@ pub(super) fn write_services(services: &[ServiceStatus], out: &mut PrometheusWri
     out.write("thalweg_service_memory_bytes", services.iter().map(|one| ([&one.name as _], one.memory_bytes)));
 }
 
-/// Returns a field of `/proc/self/stat` by its number in proc(5). The second field is a name that may contain anything.
+/// Returns the field of `/proc/self/stat` that has the given number in proc(5). The line cannot simply be split on
+/// spaces, because field 2 is the process name and may contain any character.
 fn field(stat: &str, number: usize) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(") ")?;
     rest.split(' ').nth(number.checked_sub(3)?)?.trim().parse().ok()
@@ -54,7 +55,7 @@ mod tests {
     use super::start_time_seconds;
 
     #[test]
-    fn parses_proc_files() {
+    fn cpu_time_start_time_and_memory_are_parsed_from_proc_files() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 250 50 0 0 20 0 9 0 1200 1 1 1";
         assert_eq!(cpu_seconds(stat), Some(3.0));
         assert_eq!(start_time_seconds(stat, "cpu 1 2\nbtime 1000\n"), Some(1012.0));

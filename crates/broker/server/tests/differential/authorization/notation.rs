@@ -22,9 +22,10 @@ const IDENTIFYING_FIELDS: [&str; 10] = [
     "principal_name",
 ];
 const PARTITIONS: [&str; 4] = ["partition_index", "index", "partition", "partition_id"];
-/// Lists for which only non-emptiness matters.
+/// Names of list fields whose contents are not compared. The comparison only checks whether each list is empty.
 const COUNTED: [&str; 6] = ["configs", "supported_features", "finalized_features", "api_keys", "members", "entity"];
-/// Groups and topics that other requests create.
+/// Groups and topics that exist only as a side effect of other requests. They are removed from responses before
+/// comparison.
 const TRANSIENT_RESOURCES: [&str; 7] =
     ["own.share2", "own.share3", "own.share", "own.streams2", "own.streams3", "own.streams", "__share_group_state#"];
 const SKIPPED_FIELDS: [&str; 13] = [
@@ -48,14 +49,15 @@ pub(super) fn format_response(response: &Value, world: &TestResources) -> String
     format_struct(response, true, world).trim().replace("{-}", "")
 }
 
-/// Removes successes and empty lists, for comparison. Some versions lack an error or list field entirely, which `Debug`
-/// shows as no error and an empty list.
+/// Removes successful results and empty lists from a formatted response, so that versions can be compared. Some
+/// versions lack an error field or a list field, and their `Debug` output shows the missing field as a success or an
+/// empty list.
 pub(super) fn normalize(text: &str) -> String {
     let mut without = text.replace("top=ok", "").replace("=ok", "").replace("{}", "");
     for name in TRANSIENT_RESOURCES {
         without = without.replace(&format!(",{name}"), "");
     }
-    // A new streams group briefly waits for more members.
+    // Ignore status 5, which a new streams group reports only briefly, while it waits for more members.
     without = without.replace("status:5", "");
     without.split_whitespace().collect::<Vec<_>>().join(" ")
 }

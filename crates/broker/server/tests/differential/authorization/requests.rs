@@ -438,7 +438,8 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
         ("Metadata", _, "new topic, may be made") => |w, o| {
             let topics = ["own.new", "other.new"].iter().map(topic_by_name).collect();
             let result = o.send(w, 13, &MetadataRequest { allow_auto_topic_creation: true, ..o.metadata(Some(topics)) });
-            // Thalweg's response already includes the new topics, which saves the client a second lookup.
+            // Kafka reports an auto-created topic as unknown in the first response, whereas Thalweg already includes
+            // the topic to save the client a second lookup. Rewrite Thalweg's response to match Kafka's.
             result.replace("#=ok[ok]", "=ok[ok]").replace("=ok[ok]", "=UNKNOWN_TOPIC_OR_PARTITION").replace(".new#", ".new")
         },
         ("Metadata", _, "cluster operations") => |w, o| {
@@ -519,7 +520,8 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
         },
         ("JoinGroup", _, _) => |w, o| {
             let protocols = vec![JoinGroupRequestProtocol { name: "range".into(), metadata: Cow::Borrowed(b"x"), ..default() }];
-            // Before version 4, a client without a member ID joins immediately, and the next one would wait for it.
+            // Use an unknown member ID before version 4. In those versions a client with an empty member ID joins the
+            // group immediately, and the next JoinGroup would then wait for that member.
             let member_id = if o.version.is_some_and(|version| version < 4) { "nobody" } else { "" }.into();
             o.send(w, 9, &JoinGroupRequest { group_id: "own.classic".into(), member_id, session_timeout_ms: 10_000, rebalance_timeout_ms: 10_000, protocol_type: "consumer".into(), protocols, ..default() })
         },

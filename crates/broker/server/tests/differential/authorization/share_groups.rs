@@ -98,7 +98,8 @@ fn describe_offsets_request(
     describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics, ..default() }
 }
 
-/// Returns the request for a table line. Kafka fails on a fetch from an unknown topic, so that request is skipped.
+/// Returns the function that sends the request for a table row. A fetch from an unknown topic is skipped, because Kafka
+/// fails on that request.
 #[rustfmt::skip] // One line per request is easier to read.
 pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api, request) {
@@ -115,7 +116,7 @@ pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> 
             let topic = |name: &&str| acknowledge::AcknowledgeTopic { topic_id: o.id(name), partitions: vec![partition.clone()], ..default() };
             let (group_id, member_id) = (Some("own.share2".into()), Some("taker".into()));
             let result = o.send(w, 2, &acknowledge::ShareAcknowledgeRequest { group_id, member_id, share_session_epoch: 1, topics: OWN_AND_OTHER.iter().map(topic).collect(), ..default() });
-            // Which of the two errors occurs depends on what is in flight, not on ACLs.
+            // Treat these two errors as equal. Which one occurs depends on the records that are in flight, not on ACLs.
             result.replace("INVALID_RECORD_STATE", "INVALID_REQUEST")
         },
         ("DescribeShareGroupOffsets", "by name") => |w, o| {

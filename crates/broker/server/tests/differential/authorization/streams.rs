@@ -82,7 +82,8 @@ pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> 
                 topology_epoch: 1,
                 ..default()
             };
-            // Kafka needs a plugin to store topology descriptions, and has none.
+            // The recorded Kafka responded with UNSUPPORTED_VERSION because it had no plugin for storing topology
+            // descriptions. Map Thalweg's error to that code.
             o.send(w, 0, &request).replace("UNKNOWN_MEMBER_ID", "UNSUPPORTED_VERSION")
         },
         _ => return None,

@@ -8,7 +8,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-/// A role: its name, its purpose, and the operations on each type of resource.
+/// A named set of ACL operations for each resource type, with a description of its purpose.
 struct Role {
     name: &'static str,
     description: &'static str,

@@ -1,4 +1,5 @@
-//! Latency histogram of fixed size (a few kilobytes). Each bucket is at most 1.6% wide.
+//! A latency histogram with a fixed size of a few kilobytes. The width of each bucket is at most 1.6% of the latencies
+//! that it holds.
 
 use tokio::time::Duration;
 
@@ -62,7 +63,8 @@ fn bucket_index(micros: u64) -> usize {
     else {
         return micros as usize;
     };
-    // The seven most significant bits select the bucket. Values below `EXACT_BELOW_US` have no other bits.
+    // The seven most significant bits of the latency select its bucket. Values below `EXACT_BELOW_US` fit in seven
+    // bits, so each of them has its own bucket.
     (micros >> doublings) as usize + doublings * BUCKETS_PER_POWER_OF_TWO
 }
 

@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 use tokio::time::Instant;
 use types::SeededRng;
 
-/// Number of distinct start positions in the random text that record values are sliced from.
+/// Record values are slices of one shared random text. This is the number of different positions at which a slice can
+/// start.
 const RANDOM_TEXT_BYTES: usize = 64 * 1024;
 
 pub(super) struct Load<'a> {
@@ -72,7 +73,7 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
     Ok(BenchResult { records: load.records, bytes, elapsed, latencies, latency_label: "latency" })
 }
 
-/// Records the latencies of the oldest batches that have completed.
+/// Removes completed batches from the front of `in_flight` and adds the latencies of their records to `latencies`.
 fn record_completed(in_flight: &mut VecDeque<SentBatch>, latencies: &mut LatencyHistogram) -> Result<(), Failure> {
     while let Some((result, since)) = in_flight.front().and_then(|batch| batch.last_delivery.try_result()) {
         result?;

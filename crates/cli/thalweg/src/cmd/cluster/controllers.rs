@@ -26,7 +26,8 @@ pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Form
         endpoints = vec![ControllerEndpoint { listener, host, port }];
     }
     if endpoints.is_empty() {
-        // Apache Kafka's controllers report endpoints only for voters.
+        // The endpoint can be unknown because Apache Kafka's controllers report endpoints only for nodes that are
+        // already voters.
         return Err(Failure::msg(format!(
             "the controller endpoint of node {node} is unknown: use --at with the HOST:PORT of its controller listener"
         )));

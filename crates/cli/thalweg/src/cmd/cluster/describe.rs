@@ -27,7 +27,8 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// Returns `None` if the cluster does not support the request or the user is not authorized.
+/// Converts an error to `Ok(None)` if it means that the cluster does not support the request or that the user is not
+/// authorized. Other results are passed through.
 fn ok_if_available<T>(result: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
     match result {
         Err(error) if error.is_unsupported() => Ok(None),
@@ -183,8 +184,8 @@ fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
     ))
 }
 
-/// Returns the health problems of partitions, including leaderless ones. Only partition problems have a subject of the
-/// form `TOPIC-NUMBER`.
+/// Returns the health problems that concern partitions, including partitions without a leader. They are recognized by
+/// their subject, which has the form `TOPIC-NUMBER`.
 fn under_replicated(health: &ClusterHealth) -> Vec<&HealthProblem> {
     let is_partition =
         |subject: &str| subject.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u32>().is_ok());

@@ -5,8 +5,8 @@ use cli_common::output::{self, Failure};
 use client::{Admin, ClusterHealth};
 use serde_json::json;
 
-/// Maximum number of partitions listed individually. Only the JSON output of `thalweg cluster health` lists all of
-/// them.
+/// The maximum number of partitions that are listed individually in text output. The JSON output of
+/// `thalweg cluster health` has no such limit.
 pub(super) const MAX_LISTED_PARTITIONS: usize = 50;
 
 /// Succeeds if all brokers are online, every partition has a leader and is fully replicated, and the controllers are

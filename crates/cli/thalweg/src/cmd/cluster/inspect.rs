@@ -183,7 +183,8 @@ pub(super) async fn features(admin: &Admin, change: FeatureChange, format: Forma
     });
     let finalized =
         |name: &str| known.iter().find(|feature| feature.name == name).and_then(|feature| feature.finalized);
-    // A release only raises levels (or lowers them, with --downgrade). A feature already past the target is unchanged.
+    // Upgrading to a release only raises feature levels, and `--downgrade` only lowers them. Skip any feature whose
+    // level is already at or beyond the release's level in that direction.
     let moves = |(name, level): &(String, i16)| match change.downgrade {
         true => finalized(name).unwrap_or(0) > *level,
         false => finalized(name).unwrap_or(0) < *level,

@@ -1,4 +1,5 @@
-//! Replica reassignment and leader election. A plan is shown first, and executed only on request.
+//! Commands for replica reassignment and leader election. A reassignment command prints its plan, and executes the plan
+//! only if `--execute` is given.
 
 use crate::names;
 use cli_common::options::Format;
@@ -21,7 +22,8 @@ pub(super) enum ReassignmentGoal {
 pub(super) async fn plan(admin: &Admin, aim: &ReassignmentGoal, execute: bool, format: Format) -> Result<(), Failure> {
     let (assignments, brokers) = admin.replica_assignments().await?;
     let named = match aim {
-        // A broker that was unregistered may still have replicas.
+        // Do not require the drained broker to be registered if it still has replicas, because a broker can be
+        // unregistered before its replicas are moved.
         ReassignmentGoal::Drain(node) if assignments.iter().any(|assignment| assignment.replicas.contains(node)) => &[],
         ReassignmentGoal::Drain(node) => std::slice::from_ref(node),
         ReassignmentGoal::Balance => &[],

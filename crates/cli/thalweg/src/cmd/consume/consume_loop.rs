@@ -41,7 +41,8 @@ pub(super) struct ConsumeLoop<'a> {
     end_offsets: BTreeMap<TopicPartition, i64>,
     /// Whether the group member is waiting for its assignment.
     is_joining: bool,
-    /// Offsets still to commit for a group: the offset after the last printed record of each partition.
+    /// When consuming in a group, the offsets that have not been committed yet. For each partition, this is the offset
+    /// after the last printed record.
     uncommitted_offsets: BTreeMap<TopicPartition, i64>,
     last_commit_at: Instant,
     remaining_records: u64,
@@ -143,7 +144,8 @@ impl<'a> ConsumeLoop<'a> {
     /// Prints records until a stop condition is reached.
     pub(super) async fn run(mut self, printer: &Printer) -> Result<(), Failure> {
         let read = self.read(printer).await;
-        // Records that could not be printed are not committed, so another member reads them again.
+        // Commit only if reading and printing succeeded. Otherwise leave the offsets uncommitted, so that another
+        // member reads those records again.
         let read = match read {
             Ok(()) => self.commit().await,
             failed => failed,
@@ -205,7 +207,8 @@ impl<'a> ConsumeLoop<'a> {
                     self.is_joining = true;
                 }
             }
-            // With --follow, a poll can return without records (such as for a new end offset), which is not activity.
+            // With `--follow`, a poll that returns no records (for example, one that only reports a new end offset)
+            // does not reset the idle timeout.
             if !follow || was_joining || self.progress_bar.records > before {
                 last_activity = Instant::now();
             }
@@ -230,8 +233,8 @@ impl<'a> ConsumeLoop<'a> {
         Ok(())
     }
 
-    /// Commits the offsets of printed records. If the partitions have been reassigned, the new owner reads those
-    /// records again.
+    /// Commits the offsets of the printed records. If a rebalance has moved the partitions to another member, the
+    /// commit is lost and that member reads the records again.
     async fn commit(&mut self) -> Result<(), Failure> {
         self.write()?;
         self.last_commit_at = Instant::now();
@@ -322,10 +325,11 @@ pub(super) async fn shutdown_signal() -> Result<(), Failure> {
     }
 }
 
-/// Waits until the reader of stdout has closed it. Otherwise `--follow` would notice only on the next record, which may
-/// never arrive.
+/// Waits until the process that reads stdout has closed the pipe. Without this check, `--follow` would notice the
+/// closed pipe only when it prints the next record, which may never arrive.
 pub(super) async fn stdout_closed() {
-    // The duplicate is only polled, never written to. Its flags are left unchanged, so writes to stdout still block.
+    // Duplicate the stdout descriptor only to poll it, never to write to it. The descriptor's flags are left unchanged,
+    // so writes to stdout still block.
     let watched = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
     let Ok(watched) = watched else {
         // A regular file cannot be polled, and has no reader that could close it.
@@ -346,8 +350,9 @@ pub(super) fn flush(out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the offset reset policy. Retention may delete the next record before it is read. Reading then continues at
-/// the earliest offset, unless the user asked for that exact offset.
+/// Returns what to do when the read position is out of range, for example because retention deleted the next record.
+/// The consumer continues at the earliest offset, unless the user asked for a specific offset without `--follow`, in
+/// which case it fails.
 fn offset_reset_policy(from: Position, follow: bool) -> OffsetResetPolicy {
     match from {
         Position::At(Start::Offset(_)) if !follow => OffsetResetPolicy::Fail,
@@ -360,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn out_of_range_fails_only_for_explicit_offset_without_follow() {
+    fn out_of_range_offset_is_an_error_only_if_given_explicitly_without_follow() {
         let offset = Position::At(Start::Offset(7));
         assert_eq!(offset_reset_policy(Position::At(Start::Earliest), false), OffsetResetPolicy::Earliest);
         assert_eq!(offset_reset_policy(offset, true), OffsetResetPolicy::Earliest);

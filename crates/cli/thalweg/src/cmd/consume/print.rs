@@ -61,7 +61,8 @@ impl Printer {
         let mut chars = format.chars();
         while let Some(c) = chars.next() {
             if c == '\\' {
-                // An escape is two characters. `unescape` is the only place that interprets them.
+                // A backslash escape is two characters long. Pass it to `unescape`, so that escapes are interpreted in
+                // only one place.
                 literal.push_str(&crate::cmd::produce::unescape(&format!("\\{}", chars.next().unwrap_or('\\'))));
                 continue;
             }

@@ -104,7 +104,8 @@ fn print_and_acknowledge(
     if is_complete {
         member.acknowledge(records, AcknowledgeType::Accepted);
     } else {
-        // The remaining records are released when this member leaves.
+        // Accept only the records that were printed. The broker releases the unprinted records when this member leaves
+        // the group.
         printed.iter().for_each(|offset| member.acknowledge_one(records, *offset, AcknowledgeType::Accepted));
     }
     Ok((printed.len() as u64, bytes))

@@ -1,7 +1,9 @@
-//! Transactional transfers between accounts, with a consumer that continuously checks the total.
+//! Demo of transactional money transfers between accounts, with a consumer that continuously checks the sum of all
+//! balances.
 //!
-//! Each transaction debits one account and credits another. Some are aborted between the two. A `read_committed`
-//! consumer must always see the same total; a `read_uncommitted` consumer also sees the aborted debits.
+//! Each transaction debits one account and credits another. Some transactions are aborted between the debit and the
+//! credit. A `read_committed` consumer must always see the same sum, whereas a `read_uncommitted` consumer also sees
+//! the aborted debits.
 
 use super::rides::{Plan, ensure_topic};
 use cli_common::output::Failure;
@@ -26,9 +28,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Report {
     pub(super) committed: u64,
     pub(super) aborted: u64,
-    /// Number of times the `read_committed` consumer checked the total.
+    /// The number of times the `read_committed` consumer checked the sum of all account balances.
     pub(super) total_checks: u64,
-    /// Final discrepancy in the total, as seen by a `read_uncommitted` consumer.
+    /// The amount by which the final sum of all balances is off for a `read_uncommitted` consumer, which also sees
+    /// aborted debits.
     pub(super) uncommitted_discrepancy: i64,
 }
 
@@ -91,7 +94,8 @@ async fn change(producer: &Producer, topic: &str, account: u64, amount: i64) -> 
     Ok(())
 }
 
-/// Checks the total after each poll until all committed transfers have been read. Returns the number of checks.
+/// Reads the committed transfers, and checks after each poll that the sum of all balances is unchanged. Returns the
+/// number of checks.
 async fn count(client: &Client, topic: &str, start: i64) -> Result<u64, Failure> {
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);

@@ -56,7 +56,7 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     })
 }
 
-/// Commits the midpoint of each partition and returns the remaining lag in records.
+/// Commits, for the group, the offset halfway through each partition. Returns the group's remaining lag in records.
 async fn commit_midpoint_offsets(client: &Client, admin: &Admin, plan: &Plan, group: &str) -> Result<i64, Failure> {
     let mut offsets: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
     for partition in &client.refresh_topic(&plan.topic, false).await?.partitions {

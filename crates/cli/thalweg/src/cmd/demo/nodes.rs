@@ -51,8 +51,8 @@ pub(super) struct NodeKillReport {
 }
 
 impl Nodes {
-    /// Formats and starts nodes 1 to `count` under `data`, and waits until all are ready. If `may` is set and the
-    /// default port is free, the first node listens on it.
+    /// Formats and starts nodes 1 to `count` under `data`, and waits until all are ready. If `may` is true, the first
+    /// node listens on the default port, provided that the port is free.
     pub(super) fn start(count: i32, data: &Path, cluster_id: Uuid, may: bool) -> Result<Nodes, Failure> {
         let addresses = free_addresses(2 * count, may)?;
         let (for_clients, for_controllers) = addresses.split_at(addresses.len() / 2);
@@ -205,7 +205,8 @@ struct AckGapTracker {
     max_gap_us: AtomicU64,
 }
 
-/// Sends records one at a time to each partition of the timing topic until told to stop.
+/// Measures the gaps between acknowledgements. Sends records one at a time to each partition of `PROBE_TOPIC`, until
+/// `timing` is marked as finished.
 async fn time_records(bootstrap: &str, timing: &Arc<AckGapTracker>) -> Result<(), Failure> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     rides::ensure_topic(&client, PROBE_TOPIC, PROBE_PARTITIONS, 3).await?;
@@ -228,7 +229,8 @@ async fn time_partition(producer: Rc<Producer>, partition: i32, timing: Arc<AckG
     let record = ProducerRecord { partition: Some(partition), value: Some(b"pulse"), ..ProducerRecord::default() };
     let mut confirmed = Instant::now();
     loop {
-        // Send one last record after the stop flag is set, so that a pause in progress is measured in full.
+        // Send one more record after the stop flag is set, so that an outage that is still in progress is measured to
+        // its end.
         let is_last = timing.is_finished.load(Ordering::Acquire);
         producer.send(PROBE_TOPIC, &record).await?.wait().await?;
         let gap = u64::try_from(confirmed.elapsed().as_micros()).unwrap_or(u64::MAX);

@@ -34,7 +34,8 @@ const CITIES: [&str; 12] = [
 const ZONE_COUNT: u64 = 40;
 /// Number of keys: one per zone of each city.
 const KEYS: usize = CITIES.len() * ZONE_COUNT as usize;
-/// All event timestamps fall within the hour before the demo started. Retention would soon delete older records.
+/// The time span that the event timestamps cover: the hour before the demo started. The timestamps must be recent,
+/// because retention would soon delete older records.
 const EVENTS_SPAN_MS: u64 = 3_600_000;
 /// Consumers fail if no records arrive for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,7 +71,8 @@ pub(super) struct Report {
 }
 
 impl Plan {
-    /// Returns the timestamp of a key's event `number`, in milliseconds since the Unix epoch.
+    /// Returns the timestamp of the event with sequence number `number`, in milliseconds since the Unix epoch. Sequence
+    /// numbers count the events of one key.
     fn event_ms(&self, number: u64) -> u64 {
         let of_a_key = event_count_for_key(self.records, KEYS, 0).max(1);
         self.start_ms.saturating_sub(EVENTS_SPAN_MS) + number * EVENTS_SPAN_MS / of_a_key
@@ -83,7 +85,7 @@ impl Plan {
         (keys().swap_remove(0), value)
     }
 
-    /// Writes a key's event `number` to `out` as JSON.
+    /// Writes the event with the given key index and sequence number to `out` as JSON.
     fn write_event(&self, out: &mut String, key: usize, number: u64) {
         let mut rng = SeededRng::new((key as u64) << 40 | number);
         let (demand, supply) = (rng.below(200), 1 + rng.below(150));
@@ -101,7 +103,7 @@ fn keys() -> Vec<String> {
     CITIES.iter().flat_map(|city| (0..ZONE_COUNT).map(move |zone| format!("{city}/{zone}"))).collect()
 }
 
-/// Returns the number of events for key index `key` out of `keys`.
+/// Returns how many events the key with index `key` gets when `records` events are spread over `keys` keys.
 fn event_count_for_key(records: u64, keys: usize, key: usize) -> u64 {
     records / keys as u64 + u64::from((key as u64) < records % keys as u64)
 }
@@ -206,7 +208,8 @@ async fn end_offsets(client: &Client, plan: &Plan) -> Result<BTreeMap<i32, i64>,
     Ok(ends)
 }
 
-/// Sends the events of every `producers`-th key; returns their bytes.
+/// Runs producer number `index`, which sends the events for its share of the keys. The keys are divided round-robin
+/// among the producers. Returns the number of bytes sent.
 async fn write(plan: &Plan, index: usize) -> Result<u64, Failure> {
     let options = ProducerOptions {
         batch_bytes: 128 * 1024,
@@ -267,7 +270,8 @@ impl Check<'_> {
     }
 }
 
-/// Reads every `consumers`-th partition until all of its events have arrived. Returns the number of events.
+/// Runs consumer number `index`, which reads its share of the partitions until all of their events have arrived. The
+/// partitions are divided round-robin among the consumers. Returns the number of events read.
 async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<u64, Failure> {
     let mut consumer = Consumer::new(connect(plan).await?, ConsumerOptions::default());
     let is_mine = |partition: i32| partition as usize % plan.consumer_count == index;

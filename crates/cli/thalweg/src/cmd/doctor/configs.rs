@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn unsatisfiable_replication_factors_are_reported() {
+    fn replication_defaults_that_the_cluster_cannot_satisfy_are_reported() {
         let one_node = [("offsets.topic.replication.factor", "1"), ("transaction.state.log.min.isr", "1")];
         assert_eq!(check_broker_defaults(&configs(&one_node), 1), []);
         let kafkas = [("offsets.topic.replication.factor", "3"), ("transaction.state.log.replication.factor", "3")];

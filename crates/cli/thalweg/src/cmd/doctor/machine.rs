@@ -12,7 +12,7 @@ const MIN_OPEN_FILES: u64 = 10_000;
 
 /// Checks resource limits and, if `config` is given, the node it describes.
 pub(super) fn check(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
-    // A node raises its soft limit itself.
+    // Check the hard limit, because a node raises its soft limit on its own at startup.
     let limit = rustix::process::getrlimit(Resource::Nofile).maximum;
     let mut findings: Vec<Finding> = limit.and_then(check_open_file_limit).into_iter().collect();
     let Some(path) = config else { return Ok(findings) };
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn startup_blockers_are_reported() {
+    fn problems_that_would_prevent_node_startup_are_reported() {
         let directory = TempDir::new("doctor");
         let file = directory.join("server.properties");
         let about_dir = |text: &str| {

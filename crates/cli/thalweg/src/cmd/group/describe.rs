@@ -11,7 +11,8 @@ use client::{
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// A partition that the group has a committed offset for, or that is assigned to a member.
+/// One row of the output: a partition for which the group has a committed offset, or which is assigned to a group
+/// member.
 struct Row {
     topic_partition: TopicPartition,
     lag: GroupLag,
@@ -21,7 +22,7 @@ struct Row {
     is_upper_bound: bool,
     /// Time lag in seconds, if known.
     seconds: Option<f64>,
-    /// Number of offsets past the start of an open transaction.
+    /// The number of offsets that the group cannot read yet because they come after the start of an open transaction.
     open_txn_offsets: i64,
     metadata: String,
     member: Option<String>,
@@ -65,8 +66,8 @@ pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: 
     Ok(())
 }
 
-/// Returns the rows of a share group. Its position is the share-partition start offset; some later records may already
-/// be acknowledged.
+/// Returns one output row for each partition of a share group. The offset shown is the share-partition start offset, so
+/// some records after it may already be acknowledged.
 async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Row>, Failure> {
     let offsets = admin.share_offsets(&group.id).await?;
     let started = offsets.iter().filter_map(|(tp, offset)| {
@@ -76,11 +77,12 @@ async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Row>,
     let mut rows = rows(admin, group, started.collect()).await?;
     for row in &mut rows {
         row.records = offsets.get(&row.topic_partition).and_then(|offset| offset.lag).or(row.records);
-        // The start offset advances only with the next write.
+        // If no records are left to read, report no time lag. The start offset can still point at an acknowledged
+        // record, because it advances only with the next write.
         if row.records == Some(0) {
             row.seconds = Some(0.0);
         }
-        // Several members may share the partition.
+        // Show no owner, because several members of a share group may read the same partition.
         row.member = None;
     }
     Ok(rows)
@@ -95,7 +97,8 @@ async fn rows(
         .iter()
         .map(|(topic_partition, committed)| (topic_partition.clone(), Some(committed.offset)))
         .collect();
-    // The coordinator also reports partitions that were never consumed, which Kafka's tool omits.
+    // Also add the partitions in the coordinator's lag report. It includes partitions that the group has never
+    // consumed, which Kafka's tool omits.
     let report = lag::report(group)?;
     for topic_partition in report.iter().flat_map(|report| report["partitions"].as_array()).flatten() {
         requested.entry(lag::topic_partition(topic_partition)).or_default();
@@ -125,7 +128,8 @@ async fn rows(
     Ok(lags.into_iter().map(row).collect())
 }
 
-/// Applies the coordinator's lag report, which counts records instead of offsets.
+/// Updates `rows` from the coordinator's lag report. The report counts actual records, whereas the lag in `rows` is a
+/// difference between offsets.
 fn count(rows: &mut [Row], report: &Value) {
     let partitions = report["partitions"].as_array().into_iter().flatten();
     let counted: BTreeMap<TopicPartition, &Value> = partitions.map(|one| (lag::topic_partition(one), one)).collect();
@@ -136,8 +140,9 @@ fn count(rows: &mut [Row], report: &Value) {
         row.records = counted["records"].as_i64();
         row.is_upper_bound = counted["is_upper_bound"] == true;
         row.open_txn_offsets = counted["in_transactions"].as_i64().unwrap_or(0);
-        // The age from fetching the next record is more precise, but that record may not be consumable (such as a
-        // transaction marker).
+        // Prefer the time lag computed from fetching the next record, because it is more precise. Use the coordinator's
+        // value if that time lag is unknown, or if no records are left to read (the fetched record may be a transaction
+        // marker).
         if row.seconds.is_none() || row.records == Some(0) {
             row.seconds = counted["seconds"].as_f64();
         }
@@ -301,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn lag_is_exact_or_shown_as_unknown() {
+    fn lag_is_shown_as_unknown_when_it_cannot_be_computed() {
         let behind = row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 10_000 });
         assert_eq!(offset_row(&behind)[2..6], ["4", "9", "5", "0.500"]);
         let future_timestamp = row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 11_000 });
@@ -323,8 +328,8 @@ mod tests {
         );
     }
 
-    /// A caught-up group's committed offset points at the final transaction marker, so its lag is one offset but zero
-    /// records.
+    /// When the log ends with a transaction marker, a group that has read everything still has a lag of one offset. The
+    /// coordinator reports zero records, and that count must be the one shown.
     #[test]
     fn coordinator_record_counts_override_offset_lag() {
         let mut rows = [row(Some(8), (0, 9), NextRecord::CaughtUp), row(None, (0, 9), NextRecord::CaughtUp)];

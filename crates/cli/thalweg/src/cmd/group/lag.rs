@@ -18,7 +18,7 @@ const MAX_BAR_WIDTH: f64 = 40.0;
 pub(crate) struct Lag {
     /// The group
     group: String,
-    /// History length, up to 31d; per minute up to a day, hourly beyond
+    /// How much history to show, up to 31d; the resolution is one minute for up to a day, and one hour beyond that
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_since)]
     since: i64,
     /// Only this topic; with --output json, also each of its partitions
@@ -178,7 +178,8 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
             step.1 = seconds.as_f64().into_iter().chain(step.1).reduce(f64::max);
         }
     }
-    // Round the bucket length down to a whole number of steps.
+    // Each output row covers one time bucket. Round the bucket length down to a multiple of the history's sampling
+    // interval.
     let part_ms = (since_ms / ROWS / step_ms).max(1) * step_ms;
     let mut parts: BTreeMap<i64, (u64, Option<f64>)> = BTreeMap::new();
     for (at, (records, seconds)) in steps {
@@ -189,7 +190,7 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
     let highest = parts.values().map(|(records, _)| *records).max().unwrap_or(0).max(1);
     let row = |(at, (records, seconds)): (i64, (u64, Option<f64>))| {
         let bar = "#".repeat((records as f64 / highest as f64 * MAX_BAR_WIDTH).ceil() as usize);
-        // The history has a resolution of one minute.
+        // Drop the seconds from the time, because the history has a resolution of one minute.
         let time = format_millis(at)[..16].to_owned() + "Z";
         vec![time, output::format_thousands(records), format_seconds(seconds), bar]
     };

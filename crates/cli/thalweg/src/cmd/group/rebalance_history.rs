@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_history_is_reported_and_malformed_history_fails() {
+    fn missing_rebalance_history_is_not_an_error_unlike_malformed_history() {
         assert!(
             history_lines(&group(None)).expect("a missing history should not be an error")[1]
                 .contains("keeps no rebalance history")

@@ -56,7 +56,7 @@ struct ResetTarget {
     /// Shift by this many records; negative moves back
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// Reset to the first record of the last 90s, 15m, 2h, 7d or P1DT2H
+    /// Reset to the first record written within this long before now, such as 90s, 15m, 2h, 7d or P1DT2H
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     by_duration: Option<i64>,
 }
@@ -69,7 +69,7 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    /// Returns the topic name if no partitions are selected.
+    /// Returns the topic name if this argument refers to the whole topic, or `None` if it lists specific partitions.
     pub(super) fn name_if_all_partitions(&self) -> Option<String> {
         self.partitions.is_empty().then(|| self.name.clone())
     }
@@ -142,7 +142,7 @@ pub(super) async fn run(admin: &Admin, reset: &Reset, format: Format) -> Result<
             let committed = CommittedOffset { offset: one.new_offset, leader_epoch: -1, metadata: String::new() };
             (one.topic_partition.clone(), committed)
         });
-        // If a member has joined in the meantime, the coordinator rejects the commit.
+        // If a member has joined the group since it was found to be empty, the coordinator rejects this commit.
         admin
             .commit_group_offsets(group, &offsets.collect())
             .await
@@ -165,7 +165,8 @@ async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> 
             found.state,
             output::plural(found.members.len(), "member")
         ))),
-        // A new group will start at the offsets set here.
+        // A group that does not exist yet is not an error. When it is first used, it starts at the offsets set by this
+        // command.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(()),
         Err(error) => Err(error.into()),
     }

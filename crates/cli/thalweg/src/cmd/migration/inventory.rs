@@ -6,9 +6,10 @@ use protocol::ApiKey;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A config that only Thalweg has.
+/// A config that only Thalweg has. A node that reports this config is identified as running Thalweg.
 const THALWEG_ONLY_CONFIG: &str = "log.durability";
-/// An API that was added in Apache Kafka 4.4.
+/// An API that was added in Apache Kafka 4.4. A node that does not advertise this API is identified as an older
+/// release.
 const KAFKA_4_4_API: ApiKey = ApiKey::StreamsGroupTopologyDescriptionUpdate;
 /// Config source `STATIC_BROKER_CONFIG`: set in the node's config file.
 const STATIC_BROKER_CONFIG: i8 = 4;
@@ -52,7 +53,7 @@ pub(super) struct Member {
     pub(super) is_active_controller: bool,
     /// Whether the node runs a release before 4.4.
     pub(super) is_before_4_4: bool,
-    /// The configs in the node's file, excluding secrets.
+    /// The configs that are set in the node's config file, excluding secrets.
     pub(super) set: BTreeMap<String, String>,
 }
 
@@ -106,7 +107,8 @@ impl ClusterInventory {
         Ok(ClusterInventory { members, topics, problems, reassignment_count })
     }
 
-    /// Returns the node to replace next. The active controller comes last, so that only one election is needed.
+    /// Returns the next node to migrate to the `target` implementation. The active controller is migrated last, so that
+    /// only one controller election is needed.
     pub(super) fn next(&self, target: NodeImplementation) -> Option<&Member> {
         let left = self.members.iter().filter(|member| member.implementation != Some(target));
         left.min_by_key(|member| (member.is_active_controller, member.is_voter, member.id))

@@ -1,5 +1,5 @@
-//! Preflight checks for a migration without client disruption. Each failure comes with the command that fixes it. This
-//! module does no I/O.
+//! Preflight checks that determine whether a cluster can be migrated without disrupting clients. Each failed check
+//! includes the command that fixes it. This module does no I/O.
 
 use super::inventory::{ClusterInventory, Member, NodeImplementation, Topic};
 use config::{NodeConfig, Properties};
@@ -18,7 +18,8 @@ impl PreflightFailure {
     }
 }
 
-/// Runs all checks. `with_pauses` skips those that would only make clients wait while a node restarts.
+/// Runs the preflight checks and returns those that fail. If `with_pauses` is true, skips the checks for problems whose
+/// only effect is that clients have to wait while a node restarts.
 pub(super) fn find(
     inventory: &ClusterInventory,
     target: NodeImplementation,
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn healthy_cluster_migrates_active_controller_last() {
+    fn active_controller_is_migrated_last() {
         let mut inventory = healthy_inventory();
         assert_eq!(find(&inventory, NodeImplementation::Thalweg, false), []);
         let mut order = Vec::new();

@@ -31,7 +31,8 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
     let mut read = Read::default();
     for (name, value) in &fields {
         match name.as_str() {
-            // Ignore the source location: the record gets a new one when it is sent.
+            // Ignore the topic and offset that the record was consumed from, because it gets a new topic and offset
+            // when it is produced.
             "topic" | "offset" => {}
             "partition" => read.partition = Some(parse_number(name, value)?),
             "timestamp" => read.timestamp_ms = Some(parse_number(name, value)?),

@@ -5,7 +5,8 @@ use cli_common::output::{Failure, print_line};
 use schema_formats::ReaderWriterLabels;
 use schema_formats::registry::{State, Version, VersionSelector};
 
-/// Schemas longer than this are not diffed: all old lines are shown, then all new ones.
+/// The maximum number of lines for which a diff is computed. For longer schemas, the output shows all old lines
+/// followed by all new lines.
 const MAX_DIFF_LINES: usize = 2000;
 
 pub(super) fn run(

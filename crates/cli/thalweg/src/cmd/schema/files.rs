@@ -112,7 +112,8 @@ pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns the changes that register an export. Each subject is in IMPORT mode while they are applied.
+/// Reads a file written by `thalweg schema export` and returns the registry changes that register its schemas. The
+/// changes put each subject in IMPORT mode while its schemas are registered.
 pub(super) fn import(file: &Path) -> Result<Vec<Change>, Failure> {
     let text = read(file)?;
     let mut changes = Vec::new();

@@ -84,7 +84,8 @@ impl Decoder {
             |read: Result<Value, schema_formats::Invalid>| read.map(|json| json.to_string()).map_err(|reason| reason.0);
         if let Some(schema) = local_schema {
             return match schema {
-                // Raw Protobuf data has no message-index prefix.
+                // Protobuf data without a schema ID also lacks the message indexes of the wire format, so decode it as
+                // the first message in the schema.
                 Schema::Protobuf(schema) => text(schema.decode(&[0], bytes)).map(Some),
                 schema => text(schema.decode(bytes, JsonForm::HumanReadable)).map(Some),
             };

@@ -1,4 +1,4 @@
-//! A certificate authority that signs for the nodes and users of one cluster.
+//! A certificate authority that signs the certificates for the nodes and users of one cluster.
 
 use cli_common::output::Failure;
 use cli_common::time::now_ms;
@@ -15,7 +15,8 @@ pub(super) const KEY: &str = "ca-key.pem";
 
 const NAME: &str = "Thalweg cluster CA";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Certificate validity in days. There is no revocation list, so a user's access is revoked through ACLs.
+/// How long the CA certificate and the certificates that it issues are valid, in days. There is no revocation list, so
+/// use ACLs to revoke a user's access before the certificate expires.
 const CA_VALIDITY_DAYS: u32 = 3650;
 const CERT_VALIDITY_DAYS: u32 = 825;
 
@@ -67,8 +68,8 @@ impl CertificateAuthority {
         self.issuer.key().serialize_pem()
     }
 
-    /// Issues a certificate, and returns its key, the certificate and the CA certificate in PEM format. For a node,
-    /// `host` is the name that others connect to.
+    /// Issues a certificate for a user or a node. Returns the private key, the certificate and the CA certificate in
+    /// PEM format. For a node, `host` is the name that clients and other nodes use to connect to it.
     pub(super) fn issue(&self, name: &str, host: Option<&str>) -> Result<String, Failure> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let mut hosts: Vec<String> = host.map(str::to_owned).into_iter().collect();
@@ -80,7 +81,8 @@ impl CertificateAuthority {
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if host.is_some() {
-            // A node is both a server and a client of other nodes.
+            // A node's certificate also needs the server authentication usage, because a node both accepts connections
+            // and connects to other nodes.
             parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(failed)?;
@@ -93,7 +95,7 @@ fn cert_params(name: &str, days: u32, hosts: Vec<String>) -> Result<CertificateP
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms().unsigned_abs());
-    // Other machines' clocks may be behind.
+    // Backdate the certificate by a day, so that machines whose clocks are behind still accept it.
     parameters.not_before = (now - DAY).into();
     parameters.not_after = (now + days * DAY).into();
     Ok(parameters)

@@ -6,7 +6,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// File that stores the node addresses, for users created later.
+/// The name of the file that stores the node addresses. `thalweg security user` reads it to write the client config of
+/// each new user.
 pub(super) const BOOTSTRAP: &str = "bootstrap";
 
 /// Port for clients and other brokers.

@@ -31,8 +31,9 @@ fn every_node_gets_a_valid_config() {
 }
 
 /// S45: private keys are readable only by their owner.
+/// Covers attack S45 of `docs/internals/attacks.md`.
 #[test]
-fn s45_keys_are_readable_only_by_owner() {
+fn private_keys_are_readable_only_by_their_owner() {
     let scratch = TempDir::new("security-modes");
     run_init(&init(&scratch, &["localhost"])).expect("init should succeed in an empty directory");
     run(&Security::User { name: "alice".to_owned(), dir: scratch.to_path_buf() }).expect("the user should be created");

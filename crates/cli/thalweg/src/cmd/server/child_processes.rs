@@ -1,7 +1,8 @@
-//! The child processes of a node: one for the schema registry, the REST proxy and the console, and one for SQL.
+//! The child processes of a node. One process runs the schema registry, the REST proxy and the console. Another runs
+//! the SQL server.
 //!
-//! As much as possible is validated up front: an invalid setting or a port in use prevents the node from starting. Any
-//! later failure of a child leaves the node running.
+//! The node validates as much as it can before starting them, so an invalid setting or a port that is in use prevents
+//! the node from starting. If a child process fails later, the node keeps running.
 
 use crate::cmd::services::console_settings;
 use auth::{Mechanism, ScramCredential, ScramHash};
@@ -22,12 +23,13 @@ use supervisor::{
 };
 use telemetry::LogLevels;
 
-/// The children of a killed node keep its ports for a moment, so binding is retried.
+/// The number of attempts to bind a service port. Binding is retried because, after a node is killed, its child
+/// processes hold their ports for a moment longer.
 const BIND_ATTEMPTS: usize = 50;
 const BIND_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Default SQL state directory. Kafka rejects a log directory that contains anything but partitions, but ignores
-/// subdirectories of the metadata partition.
+/// The default directory for SQL state, relative to the metadata log directory. It is inside the metadata partition's
+/// directory because Kafka ignores subdirectories there, but rejects any top-level directory that is not a partition.
 const DEFAULT_SQL_STATE_DIR: &str = "__cluster_metadata-0/sql";
 
 /// A kind of child process.
@@ -35,7 +37,8 @@ struct Process {
     name: &'static str,
     subcommand: &'static str,
     memory_config: &'static str,
-    /// The process's ports, each with its config name and its name in the log.
+    /// The ports that the process listens on. Each entry has the port, the config that sets its address, and the name
+    /// used for it in log messages.
     ports: &'static [(Port, &'static str, &'static str)],
 }
 
@@ -57,7 +60,8 @@ const SQL: Process = Process {
     ports: &[(Port::Sql, "thalweg.sql.listen", "SQL"), (Port::Postgres, "thalweg.sql.postgres.listen", "Postgres")],
 };
 
-/// Starts the processes of the services that the node's configuration enables. They stop when the result is dropped.
+/// Starts a child process for the services that the node's configuration enables. Each process stops when its returned
+/// `Supervisor` is dropped.
 pub(super) fn start(node: &Node, log: &LogOptions) -> Result<Vec<Supervisor>, Failure> {
     let host = node.service_host();
     let config = host.config();
@@ -201,7 +205,8 @@ fn bind_with_retry(address: &str, options: &ListenerOptions) -> Result<Listener,
     Listener::open(address, options)
 }
 
-/// Returns how the node's services reach it: as a broker for their own work, and through a client listener for logins.
+/// Returns the settings that the node's services use to connect to the node. The services connect as a broker for their
+/// own work, and use a client listener to log in users.
 fn cluster_access(host: &ServiceHost) -> ClusterAccess {
     let config = host.config();
     let endpoint = |listener: &str, mechanism: Option<&str>| Endpoint {

@@ -10,7 +10,7 @@ use std::pin::Pin;
 pub(super) struct RegisteredSchemas(Follower);
 
 impl RegisteredSchemas {
-    /// Does not read `_schemas` until a topic asks for validation.
+    /// Creates the schema source. It does not read `_schemas` until a topic with schema validation enabled needs it.
     pub(super) fn new(cluster: Cluster) -> RegisteredSchemas {
         RegisteredSchemas(Follower::new(cluster))
     }

@@ -47,7 +47,8 @@ fn parse_mask_rule(text: &str) -> Result<String, String> {
 }
 
 impl ConsoleOptions {
-    /// Sets the configs for the flags that were given. Hidden fields are added to those that `properties` has.
+    /// Copies the console flags that were given into `properties`. Fields from `--console-hide` are added to any hidden
+    /// fields that `properties` already lists.
     pub(crate) fn apply(&self, properties: &mut Properties) -> Result<(), Failure> {
         let read_secret = |path: &PathBuf| match std::fs::read_to_string(path) {
             Ok(secret) => Ok(secret.trim().to_owned()),

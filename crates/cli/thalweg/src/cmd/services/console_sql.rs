@@ -25,7 +25,7 @@ const ROW_BYTES_MAX: u64 = 1 << 20;
 pub(super) struct SqlProcesses {
     executable: PathBuf,
     access: ClusterAccess,
-    /// The owners of the running statements.
+    /// One entry for each running statement, holding the user name or address that the statement counts against.
     running_owners: Mutex<Vec<Weak<String>>>,
 }
 
@@ -34,7 +34,8 @@ impl SqlProcesses {
         SqlProcesses { executable, access, running_owners: Mutex::default() }
     }
 
-    /// Takes a slot for `owner` until the result is dropped.
+    /// Reserves one of the concurrent statement slots for `owner`. The slot is released when the returned `Arc` is
+    /// dropped.
     fn acquire_slot(&self, owner: String) -> io::Result<Arc<String>> {
         let mut running = self.running_owners.lock().unwrap_or_else(PoisonError::into_inner);
         running.retain(|slot| slot.strong_count() > 0);
@@ -128,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_user_cannot_take_every_slot() {
+    fn one_user_cannot_take_every_concurrent_statement_slot() {
         let processes = SqlProcesses::new(PathBuf::new(), ClusterAccess::default());
         let take = |owner: &str| processes.acquire_slot(owner.to_owned());
         let mut slots: Vec<_> = std::iter::from_fn(|| take("alice").ok()).collect();

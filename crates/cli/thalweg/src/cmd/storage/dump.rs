@@ -62,8 +62,8 @@ fn text_lines(bytes: &[u8], format: Format) -> Vec<String> {
     text.lines().enumerate().map(format_line).collect()
 }
 
-/// Parses line `at` of a checkpoint, `meta.properties`, `partition.metadata` or a JSON file. Returns `None` for a
-/// comment or a corrupt line, which the caller prints verbatim.
+/// Parses the line with index `at` of a checkpoint, `meta.properties`, `partition.metadata` or a JSON file. Returns
+/// `None` for a comment or a corrupt line, which the caller prints verbatim.
 fn parse_line_fields(at: usize, line: &str) -> Option<Value> {
     if line.starts_with(['{', '#']) {
         return serde_json::from_str(line).ok();

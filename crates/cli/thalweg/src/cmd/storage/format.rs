@@ -61,7 +61,7 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let mut rng = os_seeded_rng()?;
     let voters = initial_voters(args, &config, &mut rng)?;
     let levels = feature_levels(args, &config)?;
-    // Parsed here because clap would print the password in its error message.
+    // Parse `--add-scram` here instead of in clap, because clap would include the password in its error message.
     let users: Result<Vec<NewUser>, String> = args.add_scram.iter().map(|text| scram::parse(text)).collect();
     let users = users.map_err(|reason| Failure::msg(format!("--add-scram: {reason}")))?;
     let empty = unformatted_dirs(&all_dirs(&config), args, &config, cluster_id)?;
@@ -73,8 +73,8 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     print_result(args, "formatted", &empty, &levels)
 }
 
-/// Formats an unformatted node's log directories as a new cluster, as `thalweg server` does without a config file.
-/// Returns whether it formatted them. Fails if a directory is neither empty nor formatted.
+/// Formats the node's log directories for a new cluster if they are not formatted yet, as `thalweg server` does when it
+/// has no config file. Returns true if it formatted them. Fails if a directory is neither empty nor formatted.
 pub(crate) fn format_empty(config: &NodeConfig) -> Result<bool, Failure> {
     format_with_cluster_id(config, new_cluster_id()?)
 }
@@ -138,7 +138,7 @@ impl LogDirFormatSpec<'_> {
             if self.config.roles.controller && is_metadata_dir {
                 write_bootstrap(dir, self.feature_levels, self.voters, self.users)?;
             }
-            // Written last, because `meta.properties` marks the directory as formatted.
+            // Write `meta.properties` last, because its presence marks the directory as formatted.
             let cluster_id = self.cluster_id.to_string();
             let meta = MetaProperties { cluster_id, node_id, directory_id: Some(directory_id) };
             meta.store(&RealDisk::new(), dir).map_err(Failure::msg)?;
@@ -164,7 +164,8 @@ fn print_result(
     dirs.iter().try_for_each(|dir| print_line(format_args!("{verb} {} with {METADATA_VERSION} {name}", dir.display())))
 }
 
-/// Returns the directories that have no `meta.properties`. A directory of another cluster or node is always an error.
+/// Returns the log directories that have no `meta.properties`. Fails if a directory was formatted for another cluster
+/// or node, even with `--ignore-formatted`.
 fn unformatted_dirs(
     dirs: &[PathBuf],
     args: &FormatArgs,
@@ -202,7 +203,8 @@ fn unformatted_dirs(
     Ok(empty)
 }
 
-/// Returns the voters for the bootstrap snapshot, or `None` for a static quorum or if the voters are discovered later.
+/// Returns the voters to write to the bootstrap snapshot. Returns `None` if the quorum is static, or if this node will
+/// discover the voters after it starts.
 fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -> Result<Option<Voters>, Failure> {
     let is_static = !config.quorum_voters.is_empty();
     if is_static && (args.standalone || args.initial_controllers.is_some()) {
@@ -241,7 +243,8 @@ fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters,
             let host = if listener.advertised.host.is_empty() { "localhost" } else { &listener.advertised.host };
             voter(config.node_id, id, &listener.name, host, listener.advertised.port)
         }
-        // A voter needs an endpoint even if nothing connects to it. Use the one from Kafka's default configuration.
+        // A voter must have an endpoint even if no other node connects to it. Use the controller endpoint from Kafka's
+        // default configuration.
         None => voter(config.node_id, id, "CONTROLLER", "localhost", 9093),
     };
     Ok(Voters { voters: vec![voter] })
@@ -326,7 +329,7 @@ fn write_bootstrap(
     users: &[NewUser],
 ) -> Result<(), Failure> {
     let version = levels.get(METADATA_VERSION).copied().unwrap_or(MetadataVersion::LATEST.level());
-    // kraft.version is stored in control records.
+    // Leave out `kraft.version`, because it is stored in a control record instead of a feature level record.
     let others =
         levels.iter().filter(|(name, level)| **level > 0 && *name != METADATA_VERSION && *name != KRAFT_VERSION);
     let others = others.map(|(name, level)| raft_runtime::feature_level(name, *level));

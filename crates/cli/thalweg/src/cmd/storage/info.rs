@@ -14,7 +14,8 @@ struct Dir {
     meta_properties: Option<MetaProperties>,
     /// Partition sizes in bytes, by directory name.
     partitions: BTreeMap<String, u64>,
-    /// Number of partition directories marked for deletion, a move or inspection.
+    /// The number of partition directories whose name has a special suffix, which marks them for deletion, for a move
+    /// between log directories, or for manual inspection.
     marked_dir_count: usize,
     clean_shutdown: bool,
 }

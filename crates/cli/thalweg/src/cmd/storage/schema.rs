@@ -1,8 +1,8 @@
-//! Decodes Kafka's internal records to JSON with Kafka's field names, by interpreting the schemas that the codec is
-//! generated from.
+//! Decodes Kafka's internal records to JSON with Kafka's field names.
 //!
-//! The generated types expose their field names only through `Debug`. The schemas are text files in this repository, so
-//! parsing them cannot fail at run time; a test parses all of them.
+//! The generated message types expose their field names only through `Debug`, so this module instead interprets the
+//! schema files from which those types are generated. Parsing the schemas cannot fail at run time, because they are
+//! text files in this repository and a test parses all of them.
 
 use super::files::RecordContent;
 use cli_common::output::hex_to_json;
@@ -78,7 +78,7 @@ struct Message {
     id: Option<i16>,
     versions: Versions,
     flexible: Versions,
-    /// The message itself and the structures that it uses.
+    /// The fields of the message and of each nested structure that it uses, by structure name.
     structs: BTreeMap<&'static str, Vec<Field>>,
 }
 
@@ -158,7 +158,8 @@ impl Decoder<'_> {
         })
     }
 
-    /// Reads the null marker of a structure. Only nullable fields have one; array elements are never null.
+    /// Reads the byte that marks a structure as null or present, and returns whether it is null. Only nullable fields
+    /// have this byte. Array elements are never null.
     fn is_null(&self, field: &Field, reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
         if field.kind.starts_with("[]") || !field.nullable_versions.contains(self.version) {
             return Ok(false);
@@ -166,8 +167,8 @@ impl Decoder<'_> {
         if field.tag(self.version).is_some() { Ok(reader.uvarint()? == 0) } else { Ok(reader.i8()? < 0) }
     }
 
-    /// Decodes opaque bytes that classic group members store with the coordinator. For consumers, these are consumer
-    /// protocol messages; anything else is shown as hex.
+    /// Decodes the opaque bytes that a member of a classic group stores with the coordinator. If the bytes are a
+    /// consumer protocol message, returns its fields. Otherwise returns the bytes as hex.
     fn decode_member_bytes(&self, field: &Field, bytes: &[u8]) -> Value {
         let name = match field.name.as_str() {
             "subscription" | "metadata" => "ConsumerProtocolSubscription",
@@ -177,7 +178,8 @@ impl Decoder<'_> {
         let mut reader = Reader::new(bytes);
         let value = reader.i16().and_then(|version| self.schemas.decoder_by_name(name, version).decode(&mut reader));
         match value {
-            // Leftover bytes indicate a protocol other than the consumer protocol.
+            // Accept the decoded value only if it used all of the bytes. Leftover bytes mean that the member uses some
+            // other protocol than the consumer protocol.
             Ok(value) if reader.remaining() == 0 => value,
             _ => hex_to_json(bytes),
         }
@@ -186,7 +188,7 @@ impl Decoder<'_> {
 
 fn messages(text: &'static str) -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
-    // The enclosing structures, indexed by indentation depth.
+    // The names of the structures that enclose the current schema line, indexed by indentation depth.
     let mut owners: Vec<&'static str> = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
         let depth = (line.len() - line.trim_start().len()) / 2;
@@ -215,7 +217,8 @@ fn messages(text: &'static str) -> Vec<Message> {
     messages
 }
 
-/// Returns the topic that stores a coordinator message. Each coordinator numbers its record types from 0.
+/// Returns which internal topic stores this kind of coordinator message. The topic is needed to identify a record,
+/// because each coordinator numbers its record types from 0.
 fn internal_topic_for(message: &Message) -> RecordContent {
     match message.name {
         name if name.starts_with("TransactionLog") => RecordContent::Transactions,
@@ -299,7 +302,8 @@ impl Schemas {
         };
         let mut reader = Reader::new(value);
         let version = reader.i16()?;
-        // A transaction marker's version is a prefix; in other control records it is the first field.
+        // In a transaction marker, the version is a prefix before the message. In other control records it is the first
+        // field of the message, so rewind to decode it again.
         if name != "EndTxnMarker" {
             reader = Reader::new(value);
         }

@@ -100,7 +100,8 @@ fn verify_dir(dir: &Path, found: &mut VerifyReport) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks a segment and its indexes. Returns the next offset after the segment.
+/// Verifies a segment and its indexes, and adds any problems to `found`. Returns the offset that follows the segment's
+/// last record.
 fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyReport) -> Result<Option<i64>, Failure> {
     let metadata = infer_content(path) == RecordContent::Metadata;
     let snapshot = path.extension().is_some_and(|extension| extension == "checkpoint");
@@ -182,7 +183,7 @@ fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Veri
     times.iter().for_each(|(path, bytes)| check_truncated(path, bytes, TimeEntry::BYTES));
     if let Some((path, bytes)) = offsets {
         for entry in OffsetEntry::parse_all(&bytes) {
-            // A preallocated index that was never filled contains zeros.
+            // An all-zero entry is not corruption: it is unused space in a preallocated index.
             let empty = entry.relative_offset == 0 && entry.position == 0;
             let at = u64::try_from(entry.position).unwrap_or(u64::MAX);
             let offset = base + i64::from(entry.relative_offset);

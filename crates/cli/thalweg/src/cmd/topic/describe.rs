@@ -40,7 +40,8 @@ fn parse_price(text: &str) -> Result<f64, String> {
 }
 
 impl StoragePrices {
-    /// Returns the monthly cost of the bytes in tiered storage and of those on broker disks.
+    /// Returns the monthly cost of `stored` bytes in tiered storage and the monthly cost of `on_disks` bytes on broker
+    /// disks. A cost is `None` if its price was not given.
     fn monthly_cost(self, stored: u64, on_disks: u64) -> [Option<f64>; 2] {
         let cost = |price: Option<f64>, bytes: u64| price.map(|price| price * bytes as f64 / 1e9);
         [cost(self.store_price, stored), cost(self.disk_price, on_disks)]
@@ -52,13 +53,15 @@ impl StoragePrices {
 struct TopicStatistics<'t> {
     start_offsets: BTreeMap<TopicPartition<'t>, i64>,
     end_offsets: BTreeMap<TopicPartition<'t>, i64>,
-    /// The first offset of the last minute, or -1 if there is none.
+    /// For each partition, the offset of the first record written in the past 60 seconds, or -1 if there is no such
+    /// record.
     last_minute_start_offsets: BTreeMap<TopicPartition<'t>, i64>,
     /// Size of each replica in bytes, by partition and broker.
     replica_sizes: BTreeMap<(TopicPartition<'t>, i32), i64>,
-    /// Replicas of compacted topics that cannot be compacted because they are corrupt, by partition and broker.
+    /// The replicas that the log cleaner cannot compact because they are corrupt, as (partition, broker ID) pairs.
     uncleanable_replicas: BTreeSet<(TopicPartition<'t>, i32)>,
-    /// Bytes in tiered storage, for topics that use it.
+    /// The number of bytes that each partition has in tiered storage. Only topics with tiered storage enabled have
+    /// entries.
     remote: BTreeMap<TopicPartition<'t>, u64>,
 }
 
@@ -68,7 +71,7 @@ struct PartitionStatistics {
     start: Option<i64>,
     end: Option<i64>,
     bytes: Option<i64>,
-    /// Number of records in the last minute.
+    /// The number of records written in the past 60 seconds.
     last_minute_records: Option<i64>,
 }
 
@@ -128,7 +131,8 @@ impl<'t> TopicStatistics<'t> {
         }
     }
 
-    /// Returns a topic's bytes in tiered storage and on the disks of all its replicas.
+    /// Returns two sizes of a topic in bytes: its size in tiered storage, and the total size of all its replicas on
+    /// broker disks.
     fn remote_and_local_bytes(&self, topic: &str) -> [u64; 2] {
         let stored = self.remote.iter().filter(|((name, _), _)| *name == topic).map(|(_, bytes)| *bytes);
         let on_disks = self.replica_sizes.iter().filter(|(((name, _), _), _)| *name == topic);
@@ -149,7 +153,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
     }
     let mut stats = TopicStatistics::collect(admin, &topics).await?;
     let schemas = schema_registry::load(admin.client()).await.unwrap_or_else(|error| {
-        // A user who may not read the schemas can still describe the topic.
+        // Ignore the error, so that a user who is not authorized to read the schemas can still describe the topic.
         tracing::debug!(%error, "failed to load schemas; omitting them");
         State::default()
     });
@@ -203,7 +207,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: StoragePrices, 
 /// Returns the latest key and value schemas of a topic, if any.
 fn latest_schemas<'s>(state: &'s State, topic: &str) -> impl Iterator<Item = (&'static str, &'s Arc<Version>)> {
     let newest = |purpose| {
-        // The only possible error is that the schema does not exist.
+        // Discard the error, which can only mean that the topic has no such schema.
         let found = state.version(&state.subject_for_topic(topic, purpose), VersionSelector::Latest, false).ok();
         found.map(|version| (purpose, version))
     };
@@ -324,14 +328,14 @@ mod tests {
     use super::{PartitionStatistics, StoragePrices, parse_price, total};
 
     #[test]
-    fn cost_is_proportional_to_bytes() {
+    fn monthly_storage_cost_is_proportional_to_bytes_stored() {
         let prices = StoragePrices { store_price: parse_price("0.02").ok(), disk_price: None };
         assert_eq!(prices.monthly_cost(50_000_000_000, 7), [Some(1.0), None]);
         assert!(parse_price("cheap").is_err() && parse_price("-1").is_err() && parse_price("nan").is_err());
     }
 
     #[test]
-    fn total_sums_only_available_partitions() {
+    fn topic_summary_ignores_partitions_with_unknown_statistics() {
         let known = PartitionStatistics {
             start: Some(100),
             end: Some(1_300),

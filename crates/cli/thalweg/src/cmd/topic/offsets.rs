@@ -18,14 +18,15 @@ pub(crate) enum OffsetSpec {
     MaxTimestamp,
 }
 
-/// Parses a position, or one of the special timestamps of Kafka's tool.
+/// Parses the value of `--at`: a position in the partition, or one of the special timestamps that `kafka-get-offsets`
+/// accepts, such as -1 for the latest offset.
 pub(super) fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
     match text {
         "newest-time" | "max-timestamp" | "-3" => Ok(OffsetSpec::MaxTimestamp),
         "-1" => Ok(OffsetSpec::Position(Position::At(Start::Latest))),
         "-2" => Ok(OffsetSpec::Position(Position::At(Start::Earliest))),
         _ => match position(text)? {
-            // Kafka's tool interprets a plain number as milliseconds.
+            // Treat a plain number as a timestamp in milliseconds instead of an offset, as `kafka-get-offsets` does.
             Position::At(Start::Offset(millis)) => Ok(OffsetSpec::Position(Position::At(Start::Timestamp(millis)))),
             Position::BeforeEnd(_) => Err(format!("expected one of: newest-time, {POSITION_FORMATS}")),
             pos => Ok(OffsetSpec::Position(pos)),

@@ -50,15 +50,15 @@ async fn replay_metadata(
     Ok(())
 }
 
-/// The remote segments of a topic, which may have been deleted.
+/// The segments that one topic has in tiered storage. The topic itself may already have been deleted.
 #[derive(Default)]
 pub(super) struct TopicRemoteSegments {
     /// The topic name.
     pub(super) topic: String,
     /// The remote log of each partition that has remote segments.
     pub(super) logs: BTreeMap<i32, RemoteLog>,
-    /// The topic's partition count, replication factor and configs. `None` if only Apache Kafka has uploaded its
-    /// segments.
+    /// The topic's partition count, replication factor and configs. `None` if all of its segments were uploaded by
+    /// Apache Kafka, which does not record these values.
     pub(super) definition: Option<TopicDefinition>,
 }
 

@@ -20,7 +20,8 @@ pub(super) async fn run(
     for topic in names::topics(admin, names).await? {
         for partition in select_partitions(&topic, partitions)? {
             let (start, end) = client.offset_range(&topic.name, partition, Isolation::ReadUncommitted).await?;
-            // An offset meant for another partition would empty this one.
+            // Reject an offset beyond the end of this partition. It was probably meant for another partition, and using
+            // it would delete all records in this one.
             if matches!(before, Position::At(Start::Offset(offset)) if offset > end) {
                 return Err(Failure::msg(format!(
                     "nothing was deleted: the end offset of {}-{partition} is only {end}; select a partition with \

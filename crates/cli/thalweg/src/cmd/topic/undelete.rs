@@ -1,8 +1,8 @@
-//! `thalweg topic list --deleted` and `thalweg topic undelete`: restore deleted topics whose records are still in
-//! tiered storage.
+//! `thalweg topic list --deleted` and `thalweg topic undelete`: list and restore deleted topics whose records are still
+//! in tiered storage.
 //!
-//! A topic is restored as a new topic with a config that references the old one. The brokers do the rest, so this
-//! command can safely be interrupted and run again.
+//! To restore a topic, the command creates a new topic with a config that refers to the deleted topic. The brokers then
+//! perform the restore on their own, so you can safely interrupt the command and run it again.
 
 use super::remote::{self, TopicRemoteSegments};
 use cli_common::options::Format;
@@ -38,7 +38,8 @@ impl Deleted {
         finished.map(|segment| u64::from(segment.bytes)).sum()
     }
 
-    /// Returns the first leader epoch of the restored topic, which is higher than any epoch in its records.
+    /// Returns the leader epoch at which the restored topic starts: one more than the highest epoch in the deleted
+    /// topic's remote segments.
     fn next_epoch(&self) -> LeaderEpoch {
         let epochs = self.remote_segments.segments().flat_map(|segment| &segment.epochs);
         LeaderEpoch(epochs.map(|(epoch, _)| epoch.0).max().unwrap_or(0).saturating_add(1))
@@ -113,7 +114,8 @@ pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Res
     output::table(&["TOPIC", "ID", "PARTITIONS", "SIZE", "DELETED", "UNTIL"], &rows)
 }
 
-/// Restores a deleted topic: the one with `id`, or else the most recently deleted one of that name.
+/// Restores a deleted topic. Restores the topic with ID `id` if that is given, and otherwise the most recently deleted
+/// topic called `name`.
 pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: Format) -> Result<(), Failure> {
     if !is_restore_in_progress(admin, name).await? {
         create_restore_target(admin, name, id).await?;
@@ -136,8 +138,8 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: For
     }
 }
 
-/// Returns whether an interrupted run of this command has already started restoring this topic. Fails if an ordinary
-/// topic has the name.
+/// Returns whether an earlier, interrupted run of this command has already started restoring the topic. Fails if a
+/// topic with this name exists but was not created by a restore.
 async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failure> {
     let configs = match admin.describe_configs(&ConfigResource::Topic(name.to_owned())).await {
         Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => return Ok(false),

@@ -66,8 +66,8 @@ pub struct GroupDescription {
 pub struct DescribeGroupOptions {
     /// Whether to include the rebalance history.
     pub rebalance_history: bool,
-    /// Requests a lag report. The value is JSON options, as described in docs/internals/groups.md, or empty for the
-    /// current lag of each partition.
+    /// If set, the description includes a lag report. The string holds the report's options as JSON, as described in
+    /// docs/internals/groups.md. An empty string requests the current lag of each partition.
     pub lag: Option<String>,
 }
 
@@ -114,7 +114,8 @@ impl Admin {
     }
 }
 
-/// A describe request for one group, tried against each group API in turn.
+/// The parameters for describing one group. The group's type is not known in advance, so the same query is sent to the
+/// describe API of each group type in turn.
 struct DescribeGroupQuery<'a> {
     channel: &'a Channel,
     /// The coordinator's node ID.
@@ -142,8 +143,9 @@ impl DescribeGroupQuery<'_> {
         groups.pop().ok_or_else(|| Error::Invalid(format!("{}: empty response", self.error_context)))
     }
 
-    /// Returns whether the group has the type that the queried API serves. INVALID_GROUP_ID counts as no, because the
-    /// group with the empty ID may have offsets and is a classic group.
+    /// Checks the error code from one of the group describe APIs, and returns whether the group has the type that this
+    /// API serves. INVALID_GROUP_ID returns false instead of an error, because the empty string is a valid ID for a
+    /// classic group, which may have offsets.
     fn matches_group_type(&self, error_code: i16, message: Option<&str>) -> Result<bool, Error> {
         match ErrorCode::from_code(error_code) {
             Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId) => Ok(false),
@@ -151,9 +153,10 @@ impl DescribeGroupQuery<'_> {
         }
     }
 
-    /// Returns the common part of a description, without epoch, assignor or members.
+    /// Builds a description with the fields that all group types share. The caller fills in the epoch, the assignor and
+    /// the members.
     fn description(&self, group_type: &'static str, state: Cow<'_, str>, tags: &UnknownTags) -> GroupDescription {
-        // Only Thalweg sends these tags, always as UTF-8.
+        // Read the tagged fields that only Thalweg brokers send. Their values are always UTF-8.
         let text = |tag: u32| tags.get(tag).and_then(|json| String::from_utf8(json.to_vec()).ok());
         GroupDescription {
             id: self.group.to_owned(),
@@ -219,7 +222,7 @@ async fn describe_classic(question: &DescribeGroupQuery<'_>) -> Result<GroupDesc
     let frame = question.channel.send(&request, version).await?;
     let found = question.single_group(frame.decode()?.groups)?;
     Error::check(question.error_context, found.error_code, found.error_message.as_deref())?;
-    // Before version 6, a nonexistent group is reported as Dead.
+    // Before DescribeGroups version 6, a broker reports a nonexistent group with the state `Dead` instead of an error.
     if found.group_state == "Dead" {
         return Err(Error::broker(question.error_context, ErrorCode::GroupIdNotFound.code(), None));
     }

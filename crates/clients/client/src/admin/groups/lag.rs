@@ -1,6 +1,7 @@
-//! Consumer group lag, in records and in time.
+//! Computes consumer group lag, both in records and in time.
 //!
-//! Time lag is exact: it is based on the timestamp of the first unread record, which is fetched for this purpose.
+//! Time lag is exact instead of estimated, because this module fetches the first unread record and uses that record's
+//! timestamp.
 
 use super::super::Admin;
 use super::TopicPartition;
@@ -11,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use types::ErrorCode;
 
-/// Fetch size per partition. Only one record is needed, so this fits a typical batch. A larger batch is still returned.
+/// The number of bytes to fetch per partition when reading the first unread record. Only one record is needed, so this
+/// is about the size of a typical batch. The broker still returns a batch that is larger.
 const BATCH_BYTES: i32 = 64 << 10;
 
 /// The record that a group reads next.
@@ -35,7 +37,7 @@ pub enum NextRecord {
     Unreachable,
 }
 
-/// The availability of a partition.
+/// Whether a partition is online, has no leader, or has been deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PartitionAvailability {
     Online,
@@ -57,8 +59,10 @@ pub struct GroupLag {
 }
 
 impl GroupLag {
-    /// Returns the lag in offsets, excluding deleted records, or `None` if there is no committed offset or the
-    /// partition is unavailable. Only a broker can count how many of those offsets are records; see
+    /// Returns the lag as a number of offsets, not counting offsets below the log start offset. Returns `None` if there
+    /// is no committed offset or the partition is unavailable.
+    ///
+    /// Some of these offsets may not hold a record. Only a broker can count the actual records; see
     /// [`super::DescribeGroupOptions`].
     #[must_use]
     pub fn records(&self) -> Option<i64> {
@@ -112,7 +116,9 @@ impl Admin {
             Err(Error::Deadline { context, millis: within.as_millis(), last_error: "no response".to_owned() })
         })?;
         for ((topic, partition), lag) in &mut lags {
-            // Check whether the record was compacted away, or deleted after the offsets were listed.
+            // The fetch returned a later record than the committed offset. Either compaction removed the record at that
+            // offset, or it was deleted after the offsets were listed. Look up the log start offset again to tell
+            // which.
             if matches!(lag.next, NextRecord::Available { offset, .. } if Some(offset) != lag.committed) {
                 let log_start =
                     self.client.list_offset(topic, *partition, EARLIEST, Isolation::ReadUncommitted).await?.0;
@@ -122,8 +128,8 @@ impl Admin {
         Ok(lags)
     }
 
-    /// Looks up a partition without waiting for a leader, so that offline partitions do not hide a group's other
-    /// partitions.
+    /// Returns whether a partition is online, has no leader or was deleted. Does not wait for a leader, so that one
+    /// offline partition does not prevent reporting the lag of the group's other partitions.
     async fn find(&self, tp: &TopicPartition) -> Result<PartitionAvailability, Error> {
         if self.client.metadata().partition(&tp.0, tp.1).is_some_and(|known| known.leader >= 0) {
             return Ok(PartitionAvailability::Online);
@@ -162,7 +168,8 @@ impl Admin {
                     lag.next = NextRecord::Available { offset: record.offset.0, timestamp_ms: record.timestamp.0 };
                     ControlFlow::Break(())
                 })?;
-                // The log may have been reset between listing the offsets and fetching.
+                // Stop fetching once a record was found or the position has reached the end offset. The second case
+                // occurs if the log was reset between listing the offsets and fetching.
                 let position = consumer.position(&tp.0, tp.1).unwrap_or(i64::MAX);
                 if lag.next != NextRecord::CaughtUp || position >= lag.log_end {
                     consumer.unassign(&tp.0, tp.1);

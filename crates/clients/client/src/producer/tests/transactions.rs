@@ -37,7 +37,7 @@ async fn run_three_transactions(producer: &Producer) {
 }
 
 #[tokio::test]
-async fn v2_adds_partitions_implicitly_and_bumps_epoch_per_transaction() {
+async fn transaction_v2_adds_partitions_implicitly_and_bumps_epoch_per_transaction() {
     let prepare = |state: &mut crate::testing::State| state.transaction_version = 2;
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, transactional()).await.expect("the producer should be created");
@@ -49,13 +49,14 @@ async fn v2_adds_partitions_implicitly_and_bumps_epoch_per_transaction() {
 }
 
 #[tokio::test]
-async fn v1_sends_add_partitions_to_txn_before_producing() {
+async fn transaction_v1_sends_add_partitions_to_txn_before_producing() {
     let prepare = |state: &mut crate::testing::State| state.transaction_version = 1;
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, transactional()).await.expect("the producer should be created");
         run_three_transactions(&producer).await;
         let mut requests = broker.state.borrow().coordinator_requests.clone();
-        // Adding the group does not wait for the partition's leader, so the order varies.
+        // The request that adds the consumer group to the transaction does not wait for the partition leader to be
+        // looked up. These requests can therefore arrive in any order, so sort them before comparing.
         requests[1..4].sort_unstable();
         let expected = ["init", "add readers", "add t-0", "readers has in-3 up to 7", "commit", "add t-0", "abort"];
         assert_eq!(requests, expected);

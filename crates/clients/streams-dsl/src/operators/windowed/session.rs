@@ -1,5 +1,5 @@
-//! Session windows: a record connects all sessions of its key within the gap. They are deleted and replaced by the
-//! merged session.
+//! Session windows. A new record joins together all sessions of its key that are within the inactivity gap of its
+//! timestamp. Those sessions are deleted and replaced by one merged session.
 
 use crate::datum::{Datum, Key, Value};
 use crate::operators::windowed::WindowAggregateParts;
@@ -104,7 +104,7 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
         self.parts.emit_update(context, &self.next, (row, end, &start.to_be_bytes()), logged_at, change)
     }
 
-    /// Emits the closed sessions if results are emitted on close, and removes expired rows.
+    /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the sessions that have closed.
     fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let WindowAggregateParts { rows, emit, emitted_clock, .. } = &self.parts;
         if *emit == EmitStrategy::OnWindowUpdate {

@@ -1,8 +1,9 @@
-//! Sliding windows: each record has one window that ends at it, and one that starts just after it if later records fall
-//! within the window size.
+//! Sliding windows. Each record defines a window that ends at its timestamp. It also defines a window that starts just
+//! after its timestamp, if later records fall into that window.
 //!
-//! A record therefore updates the windows that contain it and creates up to three: its own, the one after it, and the
-//! previously empty one after the preceding record.
+//! A new record therefore updates the existing windows that contain it, and creates up to three windows: the one that
+//! ends at the record, the one that starts just after it, and the one that starts just after the preceding record, if
+//! that window was empty until now.
 
 use crate::datum::{Datum, Key, Value};
 use crate::error::TaskError;
@@ -47,7 +48,8 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
         }
         let event = Event { record, key, row: &self.parts.key(key), close_time };
         if at < difference_ms {
-            // No window starts before 0, and such an early event closes no window.
+            // The event's timestamp is less than the window size. It needs special handling because windows cannot
+            // start before time 0. Such an early event cannot close any window.
             return self.process_early(context, &event);
         }
         self.process_in_order(context, &event)?;
@@ -131,7 +133,8 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         self.update(context, event, 0, first.cloned())
     }
 
-    /// Creates the window that starts just after the event if there are later events, using their aggregate.
+    /// Creates the window that starts 1 ms after the event, if any later events fall into it. `later` is the aggregate
+    /// of those events.
     fn create_right_window(
         &self,
         context: &mut Context<'_>,
@@ -164,7 +167,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         self.parts.update(context, event.record, event.key, event.row, &self.next, update)
     }
 
-    /// Emits the closed windows if results are emitted on close, and removes expired rows.
+    /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the windows that have closed.
     fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let (parts, size) = (&self.parts, self.windows.difference_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {

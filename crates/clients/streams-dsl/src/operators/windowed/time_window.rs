@@ -39,7 +39,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
 }
 
 impl<K: Key, V: Value, A: Datum> TimeWindowAggregate<K, V, A> {
-    /// Emits the closed windows if results are emitted on close, and removes expired rows.
+    /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the windows that have closed.
     fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {

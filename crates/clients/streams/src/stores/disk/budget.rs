@@ -1,4 +1,5 @@
-//! The row memory budget shared by all stores of a database. A busy store may use what the others leave free.
+//! The memory budget for rows, shared by all stores in a database. A busy store may use any part of the budget that the
+//! other stores are not using.
 
 use super::store::DiskStore;
 use crate::stores::shared::WeakSharedStore;
@@ -16,7 +17,7 @@ impl StoreMemoryBudget {
         StoreMemoryBudget { bytes_max, bytes: AtomicUsize::new(0), stores: Mutex::default() }
     }
 
-    /// Registers a store and drops the closed ones.
+    /// Registers a store with the budget, and unregisters any stores that have been closed.
     pub(super) fn add(&self, store: WeakSharedStore<DiskStore>) {
         let mut stores = self.stores.lock();
         stores.retain(WeakSharedStore::is_open);

@@ -1,7 +1,8 @@
-//! An on-disk state store that keeps its most recent rows in memory.
+//! An on-disk state store that keeps its most recently changed rows in memory.
 //!
-//! Changes are flushed as sorted files, which fjall ingests atomically. This bypasses fjall's journal, which would have
-//! to be replayed at startup. The offsets that the rows correspond to are stored among them in a dedicated row.
+//! Changes are flushed as sorted files, which the fjall storage engine ingests atomically. This bypasses fjall's
+//! journal, which would otherwise have to be replayed at startup. Each flush also writes a special row with the
+//! changelog offsets that the flushed data corresponds to.
 
 use super::budget::StoreMemoryBudget;
 use crate::stores::DiskErrorSlot;
@@ -12,7 +13,8 @@ use std::sync::Arc;
 use streams_dsl::{Bytes, RowIter, RowMap, StateStore, StoreChanges, overlay};
 use types::{Offset, Uuid};
 
-/// Limits on how far the disk may lag behind the changelog, so that replaying the rest at startup is fast.
+/// The store is flushed once this many changelog records, or `MAX_UNFLUSHED_BYTES` of changes, are unflushed. This
+/// keeps the changelog replay after a crash short.
 const MAX_UNFLUSHED_RECORDS: i64 = 300_000;
 const MAX_UNFLUSHED_BYTES: usize = 64 * 1024 * 1024;
 /// Number of uncompacted files at which the writer compacts them itself.
@@ -60,10 +62,12 @@ impl ChangelogProgress {
 
 pub(super) struct DiskStore {
     rows: Keyspace,
-    /// The progress of all rows, and of the flushed rows.
+    /// The changelog offsets that the store has reached, including unflushed changes. `flushed_progress` holds the
+    /// offsets as of the last flush.
     progress: ChangelogProgress,
     flushed_progress: ChangelogProgress,
-    /// All keys below `deleted_below` are deleted. `flushed_deleted_below` is the same bound for the flushed rows.
+    /// All keys that sort before this key are deleted. `flushed_deleted_below` holds the value of this field as of the
+    /// last flush.
     deleted_below: Vec<u8>,
     flushed_deleted_below: Vec<u8>,
     /// Committed changes that have not been flushed.
@@ -108,7 +112,7 @@ impl DiskStore {
         self.memory_bytes
     }
 
-    /// Applies changes that advance a partition to `offset`.
+    /// Applies changes that were read from `partition`, and advances the store's offset for that partition to `offset`.
     pub(super) fn apply_for_partition(&mut self, partition: usize, changes: StoreChanges, offset: Offset) {
         let StoreChanges { deleted_below, rows } = changes;
         if deleted_below > self.deleted_below {
@@ -137,7 +141,8 @@ impl DiskStore {
         !known.is_empty()
     }
 
-    /// Flushes the changes and the progress atomically. After a disk error they stay in memory.
+    /// Atomically writes the unflushed changes and the changelog offsets to disk. If the write fails, the changes stay
+    /// in memory.
     pub(super) fn flush(&mut self) {
         if (self.unflushed.is_empty() && self.progress == self.flushed_progress) || self.disk_error.get().is_some() {
             return;
@@ -152,7 +157,8 @@ impl DiskStore {
     }
 
     fn ingest(&self) -> fjall::Result<()> {
-        // An oversized key cannot be on disk, so it needs no tombstone.
+        // Skip deletions of keys that exceed the maximum key length. Such a key can never have been written to disk, so
+        // it needs no tombstone.
         let counts = |(key, value): &(&[u8], Option<_>)| {
             *key >= &self.deleted_below[..] && (value.is_some() || key.len() <= KEY_BYTES_MAX)
         };

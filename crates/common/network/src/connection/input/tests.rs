@@ -15,8 +15,9 @@ async fn receive(input: &mut ReceiveBuffer<Rc<BufferPool>>, stream: &mut Transpo
     std::future::poll_fn(|cx| Poll::Ready(input.receive(stream, cx))).await.expect("reads")
 }
 
+/// Covers attacks S01, S03 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s01_s03_memory_grows_only_with_bytes_received() {
+async fn receive_buffer_grows_only_with_bytes_received() {
     let (mut near, mut far) = socket_pair().await;
     let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 100 << 20);
     near.write_all(&(100_i32 << 20).to_be_bytes()).await.expect("writes");
@@ -67,15 +68,17 @@ async fn response(size: usize) -> Vec<usize> {
     capacities
 }
 
+/// Covers attack S01 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s01_response_buffer_is_preallocated_up_to_a_limit() {
+async fn response_buffer_is_preallocated_up_to_a_limit() {
     assert_eq!(response(300_000).await, [BUFFER_BYTES + 1, 300_005]);
     let believed = MAX_PREALLOCATED_BYTES + 1;
     assert_eq!(response(5_000_000).await, [BUFFER_BYTES + 1, believed, 2 * believed + 1, 5_000_005]);
 }
 
+/// Covers attack S13 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s13_idle_connection_holds_no_buffer() {
+async fn idle_connection_holds_no_receive_buffer() {
     let (mut near, mut far) = socket_pair().await;
     let pool = Rc::new(BufferPool::default());
     let mut input = ReceiveBuffer::new(Rc::clone(&pool), RequestReservation::default(), 1 << 20);
@@ -137,8 +140,9 @@ async fn read_size_adapts_to_frame_arrival_rate() {
 }
 
 /// When the first bytes of the next frame follow a large frame, only a small buffer is kept for them.
+/// Covers attack S03 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s03_partial_frame_after_large_frame_releases_large_buffer() {
+async fn large_buffer_is_released_when_only_start_of_next_frame_remains() {
     let (mut near, mut far) = socket_pair().await;
     let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 100 << 20);
     let bytes = [&3_000_000_i32.to_be_bytes()[..], &vec![1; 3_000_000], &[0, 0, 0, 9, 7]].concat();

@@ -57,7 +57,8 @@ fn chunked_mem_file(content: &[u8]) -> Arc<dyn SendFile> {
     Arc::new(ChunkedMemFile(MemFile(content.to_vec())))
 }
 
-/// The lengths of the header bytes around the file ranges, and the ranges.
+/// The layout of a test response: the lengths of the in-memory byte runs that surround the file ranges, and the
+/// position and length of each file range.
 type RangeLayout = (&'static [usize], &'static [(u64, usize)]);
 
 pub(super) fn test_content(len: usize) -> Vec<u8> {
@@ -73,7 +74,8 @@ pub(super) fn os_file(content: &[u8]) -> Arc<dyn SendFile> {
     Arc::new(OsFile(file))
 }
 
-/// Sets up a response: `gaps[i]` header bytes, then file range `i`. The last gap is the tail.
+/// Sets up a response in which each file range `i` is preceded by `gaps[i]` in-memory bytes. The last entry of `gaps`
+/// is the number of bytes after the final range.
 pub(super) fn set_up_response(
     service: &ScriptedService,
     gaps: &[usize],
@@ -157,7 +159,7 @@ async fn truncated_file_closes_connection() {
 }
 
 #[tokio::test]
-async fn kafka_7504_cold_file_read_does_not_block_other_connections() {
+async fn file_read_from_disk_does_not_block_other_connections() {
     let content = test_content(2_300_000);
     let gate = Rc::new(Gate::default());
     let service = Rc::new(ScriptedService { prefetch_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
@@ -213,7 +215,8 @@ impl Observer for SendSizeRecorder {
     }
 }
 
-/// Returns the send sizes for concurrent responses to two connections, with `gaps` around file ranges of 10,000 bytes.
+/// Serves the same response to two connections concurrently, and returns the size of each send in order. The response
+/// has file ranges of 10,000 bytes, surrounded by in-memory bytes whose lengths are given by `gaps`.
 async fn send_sizes_for_two_readers(gaps: &[usize]) -> Vec<usize> {
     let (content, gate, sends) =
         (test_content(10_000), Rc::new(Gate::default()), Arc::new(SendSizeRecorder::default()));
@@ -239,11 +242,11 @@ async fn send_sizes_for_two_readers(gaps: &[usize]) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn response_tail_is_sent_before_next_connection_slice() {
+async fn bytes_after_last_file_range_are_sent_before_yielding_to_other_connection() {
     assert_eq!(send_sizes_for_two_readers(&[4, 3]).await, [8, 8, 10_000, 3, 10_000, 3]);
 }
 
 #[tokio::test]
-async fn connections_alternate_between_file_slices() {
+async fn connections_take_turns_sending_file_ranges() {
     assert_eq!(send_sizes_for_two_readers(&[4, 5, 3]).await, [8, 8, 10_000, 10_000, 5, 10_000, 3, 5, 10_000, 3]);
 }

@@ -38,8 +38,9 @@ async fn activity_extends_idle_deadline() {
     .await;
 }
 
+/// Covers attack S03 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
-async fn s03_trickling_frame_times_out() {
+async fn connection_that_sends_frame_too_slowly_is_closed() {
     with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let started = tokio::time::Instant::now();
@@ -59,8 +60,9 @@ async fn s03_trickling_frame_times_out() {
     .await;
 }
 
+/// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s12_peer_that_never_reads_gets_backpressure() {
+async fn peer_that_never_reads_gets_backpressure() {
     let service = Rc::new(ScriptedService::default());
     let options = ListenerOptions { max_response_bytes: 200_000, ..options() };
     with_listener(options, Rc::clone(&service), async |running: RunningListener| {
@@ -81,8 +83,9 @@ async fn s12_peer_that_never_reads_gets_backpressure() {
     .await;
 }
 
+/// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s12_pending_response_count_is_bounded() {
+async fn pending_responses_per_connection_are_limited_to_max_pipelined() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { max_pipelined: 10, ..options() };
@@ -104,8 +107,9 @@ async fn s12_pending_response_count_is_bounded() {
 }
 
 /// Ready responses count toward the byte limit even while they are blocked behind one that is not ready.
+/// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s12_responses_behind_pending_one_are_bounded_in_bytes() {
+async fn responses_queued_behind_pending_response_count_toward_byte_limit() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { max_response_bytes: 250_000, ..options() };
@@ -134,8 +138,8 @@ fn low_response_memory() -> (ListenerOptions, Arc<ResponseMemory>) {
     (ListenerOptions { response_memory, send_buffer_bytes: Some(4096), ..options() }, memory)
 }
 
-/// The size of the response to `b`, the number of connections that never read, and the number of requests that each
-/// sends.
+/// The size of the test service's response to a `b` frame. The next two constants are the number of connections that
+/// never read, and the number of requests that each of them sends.
 const LARGE_RESPONSE_BYTES: usize = 100_000;
 const NON_READING_PEERS: usize = 60;
 const REQUESTS_PER_PEER: usize = 20;
@@ -151,8 +155,9 @@ async fn connect_non_readers(running: &RunningListener) -> Vec<TcpStream> {
 }
 
 /// The total size of unsent responses across all connections is limited.
+/// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s12_unread_responses_are_bounded_across_connections() {
+async fn unread_responses_are_bounded_across_connections() {
     let (options, memory) = low_response_memory();
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut streams = connect_non_readers(&running).await;
@@ -164,7 +169,8 @@ async fn s12_unread_responses_are_bounded_across_connections() {
                 LARGE_RESPONSE_BYTES
             );
         }
-        // The limit may be exceeded by one response per connection, plus what one connection generates in a turn.
+        // The memory limit may be exceeded by one response per connection, plus the responses that one connection
+        // generates before its task yields.
         let bound = (30 + NON_READING_PEERS + 12) * (LARGE_RESPONSE_BYTES + 4);
         assert!(memory.used_bytes() <= bound, "{} bytes are in use, but the bound is {bound}", memory.used_bytes());
         for stream in &mut streams {
@@ -181,8 +187,9 @@ async fn s12_unread_responses_are_bounded_across_connections() {
 }
 
 /// A peer that reads nothing is closed soon once response memory is exhausted, but not before.
+/// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
-async fn s12_non_reading_peer_is_closed_when_memory_is_exhausted() {
+async fn non_reading_peer_is_closed_when_response_memory_is_exhausted() {
     let (options, memory) = low_response_memory();
     let closed = Arc::new(MemoryEventCounts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
@@ -218,8 +225,9 @@ async fn s12_non_reading_peer_is_closed_when_memory_is_exhausted() {
 
 /// A client cannot read responses that are blocked behind an earlier one, so they do not cause its connection to be
 /// closed.
+/// Covers attack S12 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
-async fn s12_peer_is_not_closed_for_responses_behind_pending_one() {
+async fn peer_is_not_closed_for_unread_responses_queued_behind_pending_response() {
     let (options, _) = low_response_memory();
     let closed = Arc::new(MemoryEventCounts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
@@ -242,9 +250,11 @@ async fn s12_peer_is_not_closed_for_responses_behind_pending_one() {
     .await;
 }
 
-/// A few bytes may request a lot of work. The loop's other connections must run in between.
+/// A few bytes of pipelined requests can cause a lot of work. Other connections on the same event loop must get to run
+/// between those requests.
+/// Covers attack S16 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s16_pipelined_work_yields_to_other_connections() {
+async fn connection_with_many_pipelined_requests_yields_to_other_connections() {
     const PIPELINED_REQUESTS: usize = 200;
     let service = Rc::new(ScriptedService::default());
     with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
@@ -272,8 +282,9 @@ async fn s16_pipelined_work_yields_to_other_connections() {
     .await;
 }
 
+/// Covers attack S13 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s13_per_ip_connection_limit_is_enforced() {
+async fn per_ip_connection_limit_is_enforced() {
     let limits = QuotaLimits { max_connections_per_ip: 2, per_ip_overrides: BTreeMap::new(), ..QuotaLimits::default() };
     let quotas = ConnectionQuotas::new(limits);
     let options = ListenerOptions::new("TEST", Arc::clone(&quotas));
@@ -294,9 +305,11 @@ async fn s13_per_ip_connection_limit_is_enforced() {
     .await;
 }
 
-/// An idle connection's memory is its task's future, which holds everything that lives across an await.
+/// The memory cost of an idle connection is the size of its task's future, which contains every value that is held
+/// across an `await`.
+/// Covers attack S13 of `docs/internals/attacks.md`.
 #[test]
-fn s13_connection_future_is_small() {
+fn connection_future_is_at_most_2_kib() {
     fn bytes<F>(_: impl Fn(Transport, Peer, ConnectionResources<ScriptedService>) -> F) -> usize {
         size_of::<F>()
     }

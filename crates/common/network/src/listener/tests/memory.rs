@@ -1,4 +1,5 @@
-//! Memory for partially received requests is limited across all connections, and every connection makes progress (S03).
+//! Tests that memory for partially received requests is limited across all connections, and that every connection still
+//! makes progress (S03 in docs/internals/attacks.md).
 
 use super::*;
 use std::sync::atomic::AtomicUsize;
@@ -57,8 +58,9 @@ async fn echo(stream: &mut TcpStream, bytes: usize) {
     assert!(back == body, "the echo of {bytes} bytes differs from the request");
 }
 
+/// Covers attack S03 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
-async fn s03_partial_frames_do_not_starve_other_connections() {
+async fn partial_frames_do_not_starve_other_connections() {
     let (options, memory, counts) = low_request_memory();
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stalled = Vec::new();
@@ -88,8 +90,9 @@ async fn s03_partial_frames_do_not_starve_other_connections() {
     .await;
 }
 
+/// Covers attack S03 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
-async fn s03_slow_sender_is_closed_only_while_others_wait() {
+async fn slow_sender_is_closed_only_if_other_connections_wait_for_memory() {
     let (options, memory, counts) = low_request_memory();
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut slow = running.connect().await;
@@ -113,8 +116,9 @@ async fn s03_slow_sender_is_closed_only_while_others_wait() {
 }
 
 /// No client is slow, but the partial frames together exceed the memory limit.
+/// Covers attack S03 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s03_concurrent_large_frames_all_complete() {
+async fn concurrent_large_frames_complete_even_if_their_total_exceeds_memory_limit() {
     let (options, memory, counts) = low_request_memory();
     with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut streams = Vec::new();

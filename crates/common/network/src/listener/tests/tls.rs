@@ -69,8 +69,8 @@ fn client(dir: &Path, identity: Option<&str>) -> TlsClient {
     TlsClient::new(settings(dir, identity, &[])).expect("the TLS files should be valid")
 }
 
-/// Sends an `e` frame and returns the response. With TLS 1.3, a client learns only on its first read that its
-/// certificate was rejected.
+/// Sends an echo request and returns the response. The round trip is needed because with TLS 1.3, a client does not
+/// learn that its certificate was rejected until its first read.
 async fn send_echo(running: &RunningListener, client: &TlsClient, host: &str) -> io::Result<Vec<u8>> {
     let mut stream = client.connect(host, running.connect().await).await?;
     stream.write_all(&with_size_prefix(b"e!")).await?;
@@ -105,7 +105,8 @@ async fn handshake_uses_x25519_without_hello_retry() {
     .await;
 }
 
-/// Java and OpenSSL clients list AES-256 first, which is slower per byte.
+/// The server's cipher order must take precedence, because Java and OpenSSL clients list AES-256 first, which is slower
+/// per byte than AES-128.
 #[tokio::test]
 async fn server_cipher_preference_wins() {
     let dir = TempDir::new("tls-cipher");
@@ -169,7 +170,7 @@ async fn client_with_only_p_384_can_connect() {
 }
 
 #[tokio::test]
-async fn tls_carries_frames_and_files() {
+async fn frames_and_file_ranges_arrive_intact_over_tls() {
     let dir = TempDir::new("tls-frames");
     TestCa::new().write(&dir);
     let content = test_content(3_000_000);
@@ -201,9 +202,11 @@ async fn tls_carries_frames_and_files() {
     }
 }
 
-/// S34: a listener that requires client certificates enforces them, and a client verifies the server's identity.
+/// A listener that requires client certificates must reject clients without a valid one, and a client must verify the
+/// server's identity (S34 in docs/internals/attacks.md).
+/// Covers attack S34 of `docs/internals/attacks.md`.
 #[tokio::test]
-async fn s34_invalid_certificates_are_rejected() {
+async fn invalid_certificates_are_rejected() {
     let (dir, foreign) = (TempDir::new("tls-own"), TempDir::new("tls-foreign"));
     TestCa::new().write(&dir);
     TestCa::new().write(&foreign);
@@ -302,9 +305,11 @@ async fn replaced_certificate_files_apply_to_new_connections() {
     .await;
 }
 
-/// S13: a client that stalls its handshake cannot hold a socket for long.
+/// A client that stalls during the TLS handshake must not be able to hold a socket for long (S13 in
+/// docs/internals/attacks.md).
+/// Covers attack S13 of `docs/internals/attacks.md`.
 #[tokio::test(start_paused = true)]
-async fn s13_stalled_handshake_times_out() {
+async fn stalled_tls_handshake_times_out() {
     let dir = TempDir::new("tls-silent");
     TestCa::new().write(&dir);
     with_listener(tls_listener_options(&dir, &[]), Rc::default(), async |running: RunningListener| {

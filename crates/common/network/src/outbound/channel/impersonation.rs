@@ -1,8 +1,9 @@
-//! Connections that a service in a node's process opens for one of its users.
+//! Connections that a service embedded in a node opens to a broker on behalf of one of the service's users.
 //!
-//! If the service only logged in as the user, host ACLs and the audit log would see the node's address. So it first
-//! verifies the user's credentials with a login. It then connects as the node, and requests that the broker authorize
-//! the connection as that user at the user's address. See [`IDENTITY`].
+//! If the service simply logged in with the user's credentials, host-based ACLs and the audit log would see the node's
+//! address instead of the user's. The service therefore first verifies the user's credentials with a separate login. It
+//! then connects as the node, and asks the broker to authorize the connection as that user at the user's address. See
+//! [`IDENTITY`].
 
 use super::{Channel, ChannelError, ChannelOptions};
 use crate::outbound::client_security::ClientSecurity;
@@ -24,7 +25,8 @@ pub struct OnBehalfOf {
 }
 
 impl Channel {
-    /// Makes the broker authorize this connection as `user`. The connection ends when the user's own login would.
+    /// Asks the broker to authorize this connection as `user`. The connection expires at the same time as the user's
+    /// own SASL session would.
     pub(super) async fn impersonate(&self, user: &OnBehalfOf) -> Result<(), ChannelError> {
         let options =
             ChannelOptions { security: user.login.clone(), on_behalf_of: None, ..self.shared.options.clone() };

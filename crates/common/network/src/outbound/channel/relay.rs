@@ -30,12 +30,12 @@ pub(super) async fn run(
                 let mut writer = Writer::default();
                 let written = frame::encode_response(correlation_id, key, version, &EncodedBody(&body), &mut writer);
                 written.expect("a received response fits in a frame");
-                // The caller may have timed out.
+                // Ignore a send error, because the caller may have timed out and dropped the receiver.
                 let _ = reply.send(writer.buf);
             }
             (Ok(_), Completion::OnWrite(written)) => drop(written.send(())),
             (Err(error), _) => {
-                // Keep the first close reason.
+                // Ignore the error if a close reason is already set, so that the first reason is kept.
                 let _ = state.close_reason.set(Arc::from(error.to_string()));
             }
         };

@@ -22,7 +22,7 @@ const MAX_UNSENT_BYTES: usize = 1024 * 1024;
 /// Maximum number of frames in one vectored send.
 const MAX_FRAMES_PER_WRITE: usize = 32;
 
-/// A request for the socket.
+/// A request that a `Channel` handle passes to the task that owns the socket.
 pub(super) struct Command {
     pub(super) frame: Vec<u8>,
     pub(super) correlation_id: i32,
@@ -62,8 +62,8 @@ impl Idle {
         Idle { max, last_used_at: Instant::now(), timer: Box::pin(tokio::time::sleep(max)) }
     }
 
-    /// Returns whether the idle timeout has passed since the last request or response. The timer is reset when it
-    /// fires, not on each request.
+    /// Returns whether the idle timeout has passed since the last request or response. To avoid resetting the timer on
+    /// every request, it is rescheduled only when it fires.
     fn poll_expired(&mut self, cx: &mut Context<'_>) -> bool {
         while self.timer.as_mut().poll(cx).is_ready() {
             let end = self.last_used_at + self.max;
@@ -125,7 +125,7 @@ impl Task {
             self.poll(cx)
         })
         .await;
-        // Set this before the reply senders are dropped, so that waiting callers see the reason.
+        // Set the close reason before dropping the reply senders, so that callers woken by the drop can see it.
         let _ = state.close_reason.set(Arc::from(reason));
     }
 
@@ -227,7 +227,7 @@ impl Task {
             }
             sent -= left;
             self.front_sent_bytes = 0;
-            // The receiver is dropped if the caller was canceled.
+            // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
             let _ = front.on_write.take().map(|written| written.send(()));
             self.send_queue.pop_front();
         }
@@ -235,7 +235,7 @@ impl Task {
 
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, ProtocolError> {
         match self.input.receive(&mut self.transport, cx) {
-            // Client connections have no shared memory budget, so they are never starved.
+            // `WaitingForMemory` cannot occur here, because client connections do not use the shared memory budget.
             Ok(ReceiveOutcome::WouldBlock | ReceiveOutcome::WaitingForMemory) => return Ok(false),
             Ok(ReceiveOutcome::Bytes(_)) => {}
             Ok(ReceiveOutcome::End) => return Err("the broker closed it".into()),
@@ -246,7 +246,7 @@ impl Task {
             let id =
                 bytes.get(SIZE_BYTES..2 * SIZE_BYTES).and_then(|id| id.first_chunk()).copied().map(i32::from_be_bytes);
             match self.in_flight.pop_front() {
-                // The receiver is dropped if the caller was canceled.
+                // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
                 Some((expected, reply)) if Some(expected) == id => drop(reply.send(bytes)),
                 Some((expected, _)) => {
                     return Err(format!("received correlation ID {id:?} where {expected} was expected").into());

@@ -54,7 +54,7 @@ fn cluster(name: &str) -> MetadataResponse<'static> {
 }
 
 #[tokio::test]
-async fn kip511_api_versions_is_retried_with_older_version() {
+async fn api_versions_is_retried_with_older_version_after_unsupported_version_error() {
     let (listener, address) = listen().await;
     let broker = async {
         let (mut stream, _) = listener.accept().await.expect("accepts");
@@ -79,7 +79,7 @@ async fn kip511_api_versions_is_retried_with_older_version() {
 }
 
 #[tokio::test]
-async fn responses_match_requests_with_many_in_flight() {
+async fn responses_are_matched_to_requests_when_many_are_in_flight() {
     let (listener, address) = listen().await;
     let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, ChannelOptions::default()));
     let channel = channel.expect("connects");
@@ -151,7 +151,7 @@ async fn oversized_response_closes_channel_before_allocation() {
     let request = MetadataRequest::default();
     let (error, ()) = tokio::join!(channel.send(&request, 9), broker);
     let error = error.map(drop).expect_err("an oversized response should be rejected").to_string();
-    assert!(error.contains("2147483647 bytes"), "{error}");
+    assert!(error.contains("invalid frame size 2147483647"), "{error}");
 }
 
 #[tokio::test]
@@ -163,7 +163,7 @@ async fn refused_connection_error_names_the_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_channel_closes() {
+async fn channel_closes_after_idle_timeout_with_no_request_in_flight() {
     let (listener, address) = listen().await;
     let options = ChannelOptions { idle_max: Some(Duration::from_secs(10)), ..ChannelOptions::default() };
     let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, options));

@@ -82,7 +82,7 @@ async fn watch_reports_exited_peer() {
     assert_eq!(exit_rx.recv().await, Some(false), "the peer should be reported as never having listened");
 }
 
-/// A second watch, which is refused once per backoff period, serves as the clock.
+/// The test measures time with a second watch on a closed port, whose callback fires once per backoff period.
 #[tokio::test]
 async fn watch_does_not_spin_if_listener_closes_every_connection() {
     let (listener, closing) = listen().await;
@@ -101,8 +101,8 @@ async fn watch_does_not_spin_if_listener_closes_every_connection() {
     assert!((1..100).contains(&connections), "{connections} connections");
 }
 
-/// Regression test: the kernel of a frozen process accepts connections, and requests waited for the handshake
-/// regardless of their timeout.
+/// Regression test: requests used to ignore their timeout while waiting for the connection handshake. The handshake can
+/// hang because the kernel still accepts connections for a frozen process.
 #[tokio::test]
 async fn request_times_out_during_handshake_without_failing_others() {
     let (listener, address) = listen().await;

@@ -1,7 +1,9 @@
-//! Kernel TLS (kTLS): after the handshake, Linux encrypts and decrypts, so segments can be sent with sendfile.
+//! Kernel TLS (kTLS): after the handshake, Linux encrypts and decrypts the traffic, so log segments can be sent with
+//! sendfile.
 //!
-//! The keys cannot be changed afterwards. A connection is therefore closed when its client requests a key update, and
-//! before a key has encrypted more than is safe. Kafka clients then reconnect.
+//! The keys cannot be changed once the kernel has them. A connection is therefore closed when its client requests a key
+//! update, and also before its key reaches the limit on how much data it can safely encrypt. Kafka clients then
+//! reconnect.
 #![expect(unsafe_code, reason = "needed for socket options and a control message that rustix lacks")]
 
 use super::ReadAheadSocket;
@@ -13,7 +15,8 @@ use tokio::net::TcpStream;
 
 /// Bytes that one key may encrypt: 2^24 full records of AES-GCM (RFC 8446, section 5.5).
 const KEY_BYTES_MAX: u64 = 1 << 38;
-/// Bytes added to each send's count, for the tag and padding of its last record.
+/// The number of extra bytes counted against the key's usage limit for each send, to cover the authentication tag and
+/// padding of the send's last TLS record.
 const SEND_OVERHEAD_BYTES: u64 = 32;
 
 /// The record type for alerts, and the `close_notify` alert (RFC 8446, sections 5.1 and 6.1).
@@ -34,7 +37,8 @@ pub(crate) struct KernelTls {
 pub(super) fn try_enable(socket: &TcpStream) -> bool {
     static WARN_ONCE: Once = Once::new();
     let prepared = set_option(socket, libc::SOL_TCP, libc::TCP_ULP, b"tls");
-    // A client that has already disconnected does not indicate missing kernel support.
+    // Do not warn if the call failed only because the client has already disconnected, since that says nothing about
+    // kernel support.
     if let Err(error) = &prepared
         && error.kind() != io::ErrorKind::NotConnected
     {
@@ -87,7 +91,7 @@ impl KernelTls {
 
     /// Sends `close_notify` if the socket accepts it immediately. Otherwise the client just sees the socket close.
     pub(crate) fn send_close_notify(&self) {
-        /// A control message with one byte.
+        /// A socket control message (cmsg) whose one-byte payload is the TLS record type.
         #[repr(C)]
         struct RecordType(libc::cmsghdr, u8);
         let mut alert = CLOSE_NOTIFY;
@@ -137,7 +141,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn key_usage_is_limited_to_256_gib() {
+    async fn kernel_tls_key_may_encrypt_at_most_256_gib() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("the listener should bind");
         let socket = TcpStream::connect(listener.local_addr().expect("the listener should have an address"))
             .await

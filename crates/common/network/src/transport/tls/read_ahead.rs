@@ -1,8 +1,9 @@
-//! The read-ahead socket under TLS. rustls reads 4 KiB at a time, and a system call for each read would cost more than
-//! the cipher. This socket therefore reads more, into a buffer shared by all connections of a thread.
+//! A socket wrapper below the TLS layer that reads ahead. rustls reads only 4 KiB at a time, and one system call per
+//! read would cost more than decrypting the data. This wrapper therefore reads larger amounts, into a buffer shared by
+//! all connections of a thread.
 //!
-//! Bytes that rustls has not consumed are held per connection until it does, which happens right away, so an idle
-//! connection holds no buffer.
+//! Bytes that rustls has not consumed yet are kept in a per-connection buffer. rustls consumes them right away, so an
+//! idle connection holds no buffer.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -11,7 +12,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Size of one read: two TLS records. More would save little, and a paused connection would have to hold it.
+/// The size of one read from the socket, which is about two TLS records. Larger reads would save little, and a
+/// connection that has paused reading would have to keep the extra data in memory.
 const READ_BYTES: usize = 32 * 1024;
 
 thread_local! {
@@ -54,8 +56,8 @@ impl RecordCursor {
         to: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.remaining() == 0 {
-            // rustls keeps reading as long as data is available. Yielding lets it notice that the handshake is
-            // complete.
+            // End of a TLS record: yield here. rustls keeps reading as long as data is available, and yielding lets it
+            // notice that the handshake is complete before it reads further.
             self.read = 0;
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -77,7 +79,8 @@ impl ReadAheadSocket {
         ReadAheadSocket { stream, buffer: Vec::new(), read_pos: 0, record: None }
     }
 
-    /// Creates a socket that reads one record at a time, so that requests after the handshake stay in the kernel.
+    /// Creates a socket that reads one TLS record at a time. Requests that follow the handshake then stay in the
+    /// kernel's socket buffer, as the switch to kernel TLS requires.
     pub(crate) fn with_record_reads(stream: TcpStream) -> ReadAheadSocket {
         ReadAheadSocket { record: Some(RecordCursor::default()), ..ReadAheadSocket::new(stream) }
     }

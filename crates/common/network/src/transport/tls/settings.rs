@@ -162,7 +162,8 @@ impl TlsSettings {
         let Some(store) = &self.truststore else { return Ok(None) };
         let mut roots = RootCertStore::empty();
         let loaded = store.load()?;
-        // One file may serve as both keystore and truststore. Its key's certificate chain is then trusted too.
+        // One file may serve as both keystore and truststore. In that case, the certificate chain that belongs to its
+        // private key is trusted too.
         let of_keys = loaded.keys.into_iter().flat_map(|entry| entry.chain);
         let trusted: Vec<CertificateDer<'static>> =
             loaded.certificates.into_iter().chain(of_keys).map(CertificateDer::from).collect();
@@ -184,9 +185,10 @@ impl TlsSettings {
 )]
 fn default_provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
-    // The default list starts with P-384, which makes a handshake ten times as expensive.
+    // Put the fast curves first. The default list starts with P-384, which makes a handshake ten times as expensive.
     provider.kx_groups = [FAST_CURVES, &[SECP384R1]].concat();
-    // The default list starts with AES-256. AES-128 will be just as safe for decades and is faster per byte.
+    // Prefer AES-128 over AES-256, which comes first in the default list. AES-128 is faster per byte and will be just
+    // as safe for decades.
     provider.cipher_suites.sort_by_key(|suite| !format!("{:?}", suite.suite()).contains("AES_128"));
     provider
 }
@@ -244,8 +246,11 @@ fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, 
     if names.is_empty() { Ok(vec![&TLS13, &TLS12]) } else { names.iter().map(|name| Ok(known(name)?)).collect() }
 }
 
-/// A listener's two rustls configs. A rustls server picks P-384 for any client that offers it, regardless of order, and
-/// first requests another ClientHello. P-384 costs ten times as much as the other curves, so it is offered separately.
+/// A listener's two rustls server configs: one without the P-384 curve and one with only P-384.
+///
+/// A rustls server that supports P-384 picks it for any client that offers it, regardless of preference order, and
+/// first asks for a second ClientHello. P-384 costs ten times as much as the other curves, so it is kept in a separate
+/// config for clients that need it.
 #[derive(Debug)]
 pub(super) struct Server {
     /// The config without P-384.
@@ -324,7 +329,7 @@ pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, ConfigError
 
 /// Formats the error for an unusable key and certificate.
 fn unusable_key_message(error: &rustls::Error) -> String {
-    // Many Kafka guides generate such certificates.
+    // Give a specific message for X.509 version 1 certificates, because many Kafka guides generate them.
     if format!("{error:?}").contains("UnsupportedCertVersion") {
         return "ssl.keystore.location: X.509 version 1 certificates (created by `openssl x509 -req` without -extfile) \
              are not supported: sign it again with a subjectAltName".into();
@@ -340,7 +345,7 @@ fn system_roots() -> Result<RootCertStore, ConfigError> {
     let store = KeyStore::read(&bytes, StoreKind::Pem, None, None);
     let store = store.map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
     let mut roots = RootCertStore::empty();
-    // System bundles are large and may include a certificate that cannot be parsed.
+    // Skip certificates that cannot be parsed instead of failing, because a large system CA bundle may contain some.
     let _counts = roots.add_parsable_certificates(store.certificates.into_iter().map(CertificateDer::from));
     Ok(roots)
 }

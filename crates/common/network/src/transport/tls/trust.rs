@@ -1,7 +1,8 @@
-//! Peer certificate verification: a certificate is accepted if it is signed by a trusted one or is itself trusted.
+//! Peer certificate verification. A certificate is accepted if it is signed by a trusted certificate, or if it is
+//! itself in the truststore.
 //!
-//! The second rule comes from Java. Many Kafka clusters use self-signed certificates and add them to each other's
-//! truststores.
+//! Accepting certificates that are directly in the truststore matches Java. Many Kafka clusters rely on it: their nodes
+//! use self-signed certificates and add them to each other's truststores.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};

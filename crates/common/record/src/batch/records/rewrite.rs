@@ -26,11 +26,13 @@ pub enum FilterResult {
 pub struct DeleteHorizon {
     /// The time from which tombstones and markers may be removed. Applies only to a batch without a delete horizon.
     pub timestamp: Timestamp,
-    /// Whether to set the horizon even without tombstones, for a transaction marker that is no longer needed.
+    /// Whether to set the delete horizon even if the batch has no tombstones. Used for a transaction marker that is no
+    /// longer needed, so that a later compaction can remove it.
     pub force: bool,
 }
 
-/// Decides which records of a batch to retain. It sees all records before deciding, so it can batch its lookups.
+/// Decides which records of a batch to retain during compaction. The filter receives all records of the batch before it
+/// has to decide, so it can do its lookups in bulk.
 pub trait RecordFilter {
     /// Receives the next record.
     fn observe(&mut self, record: &RecordView<'_>);
@@ -105,8 +107,8 @@ impl BatchView<'_> {
         Ok(FilterResult::Rewritten(count))
     }
 
-    /// Visits the records of an uncompressed batch and returns their offsets in the payload. Only the retained records,
-    /// usually a minority, are then parsed again.
+    /// Visits the records of an uncompressed batch and returns the byte position of each in the payload. The caller
+    /// then needs to parse again only the records that it retains, which are usually a minority.
     fn visit_with_positions(
         &self,
         mut visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,

@@ -1,5 +1,5 @@
-//! Compares results with Kafka's assignors. `testdata/AssignorVectors.java` explains how the vectors were generated and
-//! their format.
+//! Compares the results of Thalweg's assignors with test vectors recorded from Kafka's assignors.
+//! `testdata/AssignorVectors.java` explains how the vectors were generated and describes their format.
 
 use super::{Member, TestGroup};
 use crate::assignor::{AssignorKind, GroupAssignment, TopicPartitions};
@@ -12,8 +12,8 @@ const VECTORS: &str = include_str!("../../../testdata/kafka-assignors.txt");
 struct Step<'a> {
     location: String,
     kind: AssignorKind,
-    /// Whether Kafka's result depends on hash set order, so that only assignment sizes and retained counts can be
-    /// compared.
+    /// Whether Kafka's result depends on the iteration order of a hash set. If so, the test compares only how many
+    /// partitions each member gets and how many it keeps from its previous assignment.
     is_order_dependent: bool,
     topics: Vec<(Uuid, i32)>,
     members: Vec<(&'a str, Option<&'a str>, Member)>,
@@ -86,7 +86,8 @@ fn member(step: &mut Step<'static>, words: &[&'static str]) {
     step.members.push((id, replaced, member));
 }
 
-/// Returns each member's number of partitions and how many of them it had before.
+/// Returns two counts for each member: the partitions it has in `assignment`, and how many of those it already had in
+/// its previous assignment.
 fn assignment_sizes(world: &TestGroup, assignment: &GroupAssignment) -> BTreeMap<String, (usize, usize)> {
     let one = |(id, member): (&String, &Member)| {
         let none = TopicPartitions::new();

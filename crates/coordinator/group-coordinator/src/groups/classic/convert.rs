@@ -1,5 +1,6 @@
-//! Classic-side conversion for online migration (KIP-848). A consumer group is downgraded to a classic group when its
-//! last consumer-protocol member leaves, and a classic group is dissolved when it is upgraded.
+//! Converts to and from classic groups for online migration (KIP-848). A consumer group is downgraded to a classic
+//! group when the last member that uses the consumer protocol leaves. A classic group is dissolved when it is upgraded
+//! to a consumer group.
 
 use super::errors::{join_error, sync_error};
 use super::rebalance::prepare_rebalance;
@@ -46,10 +47,10 @@ impl ClassicGroup {
     /// Builds a classic group from a consumer group's members, except those in `leaving`. All remaining members use the
     /// classic protocol.
     ///
-    /// Each member is given the partitions that it currently owns, whereas Kafka records its target assignment. With
-    /// the target, if the coordinator moved before the following rebalance completed, the first member to sync would
-    /// consume partitions that another member still owns. The two are identical once all members have reached their
-    /// target.
+    /// Each member is assigned the partitions that it currently owns. Kafka records the member's target assignment
+    /// instead, which is unsafe: if the coordinator moves before the next rebalance completes, the first member to send
+    /// SyncGroup consumes partitions that another member still owns. Current and target assignments are identical once
+    /// all members have reached their target.
     ///
     /// # Errors
     ///
@@ -99,7 +100,8 @@ impl ClassicGroup {
         Ok(group)
     }
 
-    /// Starts the members' session timers, and a rebalance if `rebalance` gives a reason.
+    /// Starts the members' session timers. If `rebalance` is `Some`, also starts a rebalance with that text as the
+    /// reason.
     pub(crate) fn start(&mut self, step: &mut StepContext<'_>, rebalance: Option<String>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {

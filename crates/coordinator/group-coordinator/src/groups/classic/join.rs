@@ -17,11 +17,12 @@ use types::{ErrorCode, SeededRng};
 pub(crate) const MEMBER_ID_REQUIRED_MIN_VERSION: i16 = 4;
 /// First JoinGroup version in which the leader can be told to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_MIN_VERSION: i16 = 9;
-/// Maximum length of a member ID in bytes, the string limit of messages and records.
+/// Maximum length of a member ID in bytes. This is the longest string that protocol messages and log records can hold.
 const MEMBER_ID_BYTES_MAX: usize = i16::MAX as usize;
 /// The length of a UUID as Java prints it.
 const UUID_BYTES: usize = 36;
-/// Timeout in ms for a member's first JoinGroup, during which it has no ID to heartbeat with.
+/// Timeout in ms for a new member's first JoinGroup request. It applies instead of the session timeout, because the
+/// member cannot send heartbeats until it receives the response.
 pub(super) const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1_000;
 
 /// A parsed JoinGroup request.
@@ -127,8 +128,8 @@ fn join_group(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'
     if join.member_id.is_empty() { join_new(group, step, join) } else { join_existing_member(group, step, join) }
 }
 
-/// Returns whether the group has capacity for the member. During the join phase only members that have joined are
-/// counted, so if the limit was lowered, the last to join are rejected.
+/// Returns whether the group has capacity for the member. During the join phase, only members that have already
+/// rejoined are counted. If the group size limit was lowered, the members that rejoin last are therefore rejected.
 fn has_capacity_for(group: &ClassicGroup, step: &StepContext<'_>, member_id: &str) -> bool {
     let max_size = step.settings.classic_size_max;
     let member = group.members.get(member_id);
@@ -176,7 +177,8 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, jo
     let id = join.member_id;
     if group.pending_joins.contains_key(id) {
         if join.instance_id.is_some() {
-            // Static members never get MEMBER_ID_REQUIRED, so this pending ID cannot be theirs.
+            // Pending member IDs are handed out with MEMBER_ID_REQUIRED, which static members never receive. A request
+            // with an instance ID therefore cannot own this pending ID.
             return join.reject(step, ErrorCode::UnknownMemberId, id);
         }
         let id = id.to_owned();
@@ -192,7 +194,8 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, jo
         State::Stable if group.is_leader(id) => "is the group leader and rejoined".to_owned(),
         State::Stable if !has_same => "changed its supported protocols".to_owned(),
         State::CompletingRebalance | State::Stable => {
-            // The member missed its JoinGroup response or rejoined unchanged. Respond with the current generation.
+            // The member rejoined with unchanged protocols, possibly because it missed its JoinGroup response. No
+            // rebalance is needed, so respond with the current generation.
             let members = if group.state == State::CompletingRebalance && group.is_leader(id) {
                 group.members_for_leader()
             } else {
@@ -276,7 +279,8 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, j
             prepare_rebalance_or_complete_join(group, step, reason);
         }
         State::CompletingRebalance => {
-            // The leader may be computing an assignment for the old member ID.
+            // Start a new rebalance, because the group leader may be computing an assignment that uses the static
+            // member's old member ID.
             let reason = format!("static member {instance} rejoined as {new}; client reason: {}", join.reason);
             prepare_rebalance(group, step, reason);
         }
@@ -284,7 +288,8 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, j
     }
 }
 
-/// Responds to a replaced static member without a rebalance. Only the new member ID is persisted.
+/// Responds to the JoinGroup request of a static member that rejoined under a new member ID, without starting a
+/// rebalance. The group is persisted with the new member ID as its only change.
 fn respond_to_replaced_member(
     group: &mut ClassicGroup,
     step: &mut StepContext<'_>,

@@ -27,7 +27,8 @@ pub struct Member {
     pub(super) awaiting_join: Option<PendingRequestId>,
     /// The member's pending SyncGroup request.
     pub(super) awaiting_sync: Option<PendingRequestId>,
-    /// Whether the member is still waiting for its first JoinGroup response and therefore cannot heartbeat.
+    /// Whether the member is new: it has not received its first JoinGroup response yet, and therefore cannot send
+    /// heartbeats.
     pub(super) is_new: bool,
     /// When the session expires. `None` if the deadline passed while the member had a pending request.
     pub(super) deadline: Option<Monotonic>,
@@ -68,15 +69,15 @@ impl Member {
         self.protocols == protocols
     }
 
-    /// Returns whether a pending request keeps the member alive without heartbeats. This does not apply to a new
-    /// member, so that its first join can time out.
+    /// Returns whether a pending JoinGroup or SyncGroup request keeps the member's session alive without heartbeats.
+    /// Always false for a new member, so that a new member's first JoinGroup request can time out.
     pub(super) fn is_kept_alive(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
 
-/// The number of members that support each protocol. Cached because every join checks it and a member can list a
-/// million protocols.
+/// The number of members that support each protocol. The counts are cached because every JoinGroup request checks them,
+/// and a single member can list a million protocols.
 #[derive(Debug, Default)]
 pub(super) struct ProtocolSupportCounts(BTreeMap<Box<str>, usize>);
 

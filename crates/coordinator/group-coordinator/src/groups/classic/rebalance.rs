@@ -1,4 +1,5 @@
-//! The join phase of a classic rebalance, from the triggering change to the next generation.
+//! The join phase of a classic group's rebalance. The phase starts with the change that triggers the rebalance and ends
+//! when the next generation begins.
 
 use super::errors::{join_error, sync_error};
 use super::{ClassicGroup, JoinWait, State, StepContext};
@@ -6,7 +7,8 @@ use crate::groups::Reply;
 use crate::rebalance_history::Owners;
 use types::ErrorCode;
 
-/// Minimum interval in ms between checks for rejoined members. Members can specify a rebalance timeout of zero.
+/// Minimum interval in ms between checks for rejoined members. The minimum prevents a busy loop when members specify a
+/// rebalance timeout of zero.
 const MIN_JOIN_RECHECK_MS: i32 = 1_000;
 
 /// Starts a rebalance, or tries to complete the join phase if one is in progress.
@@ -30,7 +32,8 @@ pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut StepContext
                 member.assignment.clear();
             }
             if group.respond_to_sync(step, &id, sync_error(ErrorCode::RebalanceInProgress)) {
-                // The session deadline may have passed while the request was pending.
+                // Renew the member's session, because its deadline may have passed while its SyncGroup request was
+                // pending.
                 group.renew_session(step, &id);
             }
         }
@@ -101,7 +104,8 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>
         step.record_event(format!("{id} was removed: it did not rejoin in time"));
     }
     if !group.members.is_empty() && !elect_leader(group, step) {
-        // Only static members that have not rejoined remain. Wait for them until their sessions expire.
+        // The only remaining members are static members that have not rejoined. Keep waiting until they rejoin or their
+        // sessions expire.
         let timeout_ms = group.rebalance_timeout_ms().max(MIN_JOIN_RECHECK_MS);
         wait_for_joins(group, step, timeout_ms, JoinWait::Rebalance);
         return;
@@ -123,7 +127,8 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>
     send_join_responses(group, step);
 }
 
-/// Ensures that the leader is a member that has rejoined. Returns false if there is none.
+/// Ensures that the group leader is a member that has rejoined, electing a new leader if necessary. Returns false if no
+/// member has rejoined.
 fn elect_leader(group: &mut ClassicGroup, step: &mut StepContext<'_>) -> bool {
     let has_joined = |id: &str| group.members.get(id).is_some_and(|member| member.awaiting_join.is_some());
     if group.leader.as_deref().is_some_and(has_joined) {

@@ -174,7 +174,8 @@ impl ClassicGroup {
     pub(super) fn renew_session(&mut self, step: &mut StepContext<'_>, id: &str) {
         let Some(member) = self.members.get_mut(id) else { return };
         let at = step.deadline_after_ms(member.session_timeout_ms);
-        // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
+        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
+        // rechecks its deadlines and schedules the next timer.
         let is_set = member.deadline.is_some_and(|known| known <= at);
         member.deadline = Some(at);
         if !is_set {

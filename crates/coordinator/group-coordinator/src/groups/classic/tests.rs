@@ -39,7 +39,7 @@ fn stable(world: &mut Harness, count: usize) -> (Vec<String>, i32) {
 }
 
 #[test]
-fn new_member_must_rejoin_with_assigned_id_kip_394() {
+fn new_member_must_rejoin_with_assigned_member_id() {
     let mut world = Harness::new(no_delay_settings());
     let (id, ticket) = world.join_new(&join_request(""));
     assert!(id.starts_with("client-") && id.len() == "client-".len() + 36, "{id}");
@@ -51,7 +51,7 @@ fn new_member_must_rejoin_with_assigned_id_kip_394() {
 }
 
 #[test]
-fn old_client_joins_without_member_id_round_trip() {
+fn join_before_v4_succeeds_without_member_id_required_error() {
     let mut world = Harness::new(no_delay_settings());
     let ticket = world.join(&TestJoin { version: 3, ..join_request("") });
     assert_eq!(world.join_response(ticket).error_code, 0);
@@ -63,7 +63,7 @@ fn unused_pending_member_id_expires() {
     let (ids, _) = stable(&mut world, 1);
     let first = world.join(&join_request(""));
     assert_eq!(code(world.join_response(first).error_code), ErrorCode::MemberIdRequired);
-    // A rebalance waits for the pending member.
+    // The rebalance waits for the pending member, which has been given a member ID but has not rejoined with it.
     let rejoin = world.join(&join_request(&ids[0]));
     assert!(world.is_pending(rejoin));
     world.advance_ms(10_000);
@@ -71,7 +71,7 @@ fn unused_pending_member_id_expires() {
 }
 
 #[test]
-fn new_members_extend_initial_rebalance_delay_kip_134() {
+fn new_members_extend_initial_rebalance_delay() {
     let mut world = Harness::new(Settings::default());
     let (_, first) = world.join_new(&join_request(""));
     world.advance_ms(2_999);
@@ -148,7 +148,7 @@ fn session_timeout_removes_member_and_triggers_rebalance() {
 }
 
 #[test]
-fn pending_join_keeps_member_alive() {
+fn member_with_pending_join_request_does_not_time_out() {
     let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 2);
     let waiting = world.join(&TestJoin { session_ms: 6_000, ..join_request(&ids[0]) });
@@ -236,7 +236,7 @@ fn leader_failure_during_sync_triggers_rebalance() {
     assert_eq!(group(&world).state(), State::CompletingRebalance);
     let (leader, follower) = if group(&world).is_leader(&ids[0]) { (&ids[0], &ids[1]) } else { (&ids[1], &ids[0]) };
     let waiting = world.sync(follower, generation, &[]);
-    // The leader's session timeout is 10 s.
+    // Advance past the leader's session timeout of 10 s without the leader sending SyncGroup.
     for _ in 0..3 {
         assert!(world.is_pending(waiting));
         world.advance_ms(4_000);
@@ -248,7 +248,7 @@ fn leader_failure_during_sync_triggers_rebalance() {
 }
 
 #[test]
-fn commit_is_allowed_in_join_phase_but_not_sync_phase() {
+fn offset_commit_is_allowed_while_preparing_rebalance_but_not_while_completing_it() {
     let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
     let first = world.join(&join_request(&ids[0]));
@@ -265,7 +265,7 @@ fn commit_is_allowed_in_join_phase_but_not_sync_phase() {
 }
 
 #[test]
-fn leave_triggers_rebalance_and_last_leave_empties_group() {
+fn group_rebalances_on_each_leave_until_it_is_empty() {
     let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
     assert_eq!(world.leave(&[(&ids[0], None), ("stranger", None)]), [ErrorCode::None, ErrorCode::UnknownMemberId]);
@@ -281,7 +281,7 @@ fn leave_triggers_rebalance_and_last_leave_empties_group() {
 }
 
 #[test]
-fn static_member_rejoins_without_rebalance_kip_345_kip_814() {
+fn static_member_rejoins_without_rebalance() {
     let mut world = Harness::new(no_delay_settings());
     let fixed = TestJoin { instance: Some("i1"), ..join_request("") };
     let first = world.join(&fixed);
@@ -318,9 +318,10 @@ fn rejoining_static_leader_gets_old_leader_id_before_v9() {
     assert_eq!((&*again.leader, again.skip_assignment, again.members.len()), (id.as_str(), false, 0));
 }
 
-/// Regression test: a member ID longer than the log's string limit made every later step of the shard panic.
+/// Regression test: a generated member ID was longer than the maximum string length of a log record, which made every
+/// later operation on the shard panic.
 #[test]
-fn generated_member_id_fits_string_limit() {
+fn generated_member_id_fits_maximum_string_length() {
     let long: &'static str = "\u{e9}".repeat(0x3fff).leak();
     let mut world = Harness::new(no_delay_settings());
     let ticket = world.join(&TestJoin { instance: Some(long), ..join_request("") });
@@ -332,7 +333,8 @@ fn generated_member_id_fits_string_limit() {
     assert_eq!(group(&world).members().len(), 1);
 }
 
-/// A log containing such a record could not be loaded again.
+/// An oversized assignment must not be persisted, because a log that contains such a large record could not be loaded
+/// again.
 #[test]
 fn oversized_assignment_is_rejected() {
     let large: &'static [u8] = vec![0; 20 << 20].leak();
@@ -365,8 +367,8 @@ fn static_member_with_oversized_metadata_triggers_rebalance() {
     assert!(largest < 1 << 20, "{largest}");
 }
 
-/// Regression test: the member's session expired while it waited for the leader. If it then failed to rejoin, the group
-/// waited for it forever.
+/// Regression test: a static member's session deadline passed while the member waited for the leader's assignment, and
+/// the session was not restarted. If the member then failed to rejoin, the group waited for it forever.
 #[test]
 fn static_member_session_restarts_after_long_sync_wait() {
     let mut world = Harness::new(no_delay_settings());
@@ -387,9 +389,10 @@ fn static_member_session_restarts_after_long_sync_wait() {
     assert_eq!(group(&world).state(), State::Empty, "all members should be removed");
 }
 
-/// Regression test: repeatedly waiting with a zero timeout kept the coordinator thread busy forever.
+/// Regression test: with a rebalance timeout of zero, the coordinator thread spun forever while it waited for a static
+/// member to rejoin.
 #[test]
-fn zero_rebalance_timeout_waits_for_static_session_expiry() {
+fn group_with_zero_rebalance_timeout_waits_for_static_member_session_to_expire() {
     let mut world = Harness::new(no_delay_settings());
     let joining = |instance| TestJoin { instance: Some(instance), rebalance_ms: 0, ..join_request("") };
     let leads = world.join(&joining("a"));
@@ -405,8 +408,8 @@ fn zero_rebalance_timeout_waits_for_static_session_expiry() {
     assert_eq!(group(&world).state(), State::Empty);
 }
 
-/// Regression test: a late timer thread completed the join phase first, and the new generation renewed sessions that
-/// had already expired.
+/// Regression test: when the timer fired late, the join phase was completed before earlier session deadlines were
+/// processed. The new generation then renewed sessions that had already expired.
 #[test]
 fn overdue_deadlines_are_processed_in_order() {
     let mut world = Harness::new(no_delay_settings());
@@ -482,8 +485,8 @@ fn incompatible_joins_are_rejected() {
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ids.iter().collect::<Vec<_>>());
 }
 
-/// Regression test: each protocol of one member was searched for in every other member's list. This took minutes and
-/// blocked all groups of the shard.
+/// Regression test: each protocol of a joining member was searched for in every other member's protocol list. With many
+/// protocols, the search took minutes and blocked all groups of the shard.
 #[test]
 fn members_with_many_protocols_join_quickly() {
     let names = |prefix: char| -> Vec<(&'static str, &'static [u8])> {
@@ -526,7 +529,7 @@ fn full_group_rejects_new_members() {
 }
 
 #[test]
-fn leader_rejoin_triggers_rebalance_but_follower_does_not() {
+fn rejoin_with_unchanged_protocols_triggers_rebalance_only_for_the_leader() {
     let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
     let (leader, follower) = match group(&world).is_leader(&ids[0]) {
@@ -554,7 +557,7 @@ fn pending_sync_fails_when_new_rebalance_starts() {
 }
 
 #[test]
-fn group_survives_coordinator_failover_r41() {
+fn group_survives_coordinator_failover() {
     let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 3);
     assert_eq!(world.commit_offset(&ids[1], generation, 4, 44), ErrorCode::None);

@@ -26,8 +26,8 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
 /// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     let now = step.now.mono;
-    // If the timer is late, several deadlines may be due. Process them in order, so that the new generation does not
-    // renew a session that expired before the join phase ended.
+    // If the timer fires late, several deadlines may be due. Process them in chronological order. Otherwise, starting
+    // the new generation would renew a session that expired before the join phase ended.
     while let Some((at, wait)) = group.join_deadline.filter(|(at, _)| *at <= now) {
         expire(group, step, at);
         if group.join_deadline != Some((at, wait)) {
@@ -85,7 +85,8 @@ fn expire_sessions(group: &mut ClassicGroup, step: &mut StepContext<'_>, now: Mo
     let mut expired = Vec::new();
     for (id, member) in &mut group.members {
         if member.deadline.is_some_and(|at| at <= now) {
-            // A member with a pending request is alive. Its session restarts when the response is sent.
+            // Clear the deadline, because a member with a pending request does not expire. The member's session
+            // restarts when the response is sent.
             member.deadline = None;
             if !member.is_kept_alive() {
                 expired.push(id.clone());

@@ -43,7 +43,8 @@ pub(crate) fn join(
     let reply = match try_join(groups, id, cx, request, &member_id, effects) {
         Ok(response) => Reply::Join(response),
         Err(error) if error.code == ErrorCode::MemberIdRequired => join_error(error.code, &member_id),
-        // A classic group echoes the member ID in errors, but Kafka does not do so here.
+        // Return an empty member ID. Kafka echoes the member ID in JoinGroup errors for a classic group, but not for a
+        // consumer group.
         Err(error) => join_error(error.code, ""),
     };
     effects.reply(cx.request_id, Ok(reply));
@@ -73,7 +74,8 @@ fn validate_join<'a>(
     let instance = request.group_instance_id.as_deref();
     validate::check_group_size(group, settings.consumer.size_max, member_id, instance)?;
     let protocols = classic::protocols(&request.protocols);
-    // The member's metadata is stored twice in its record: as received, and as the parsed topic names.
+    // Limit the metadata to a fraction of the maximum record size, because the member's record stores the metadata
+    // twice: as received, and as parsed topic names.
     if protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum::<usize>() > RECORD_BYTES_MAX / 4 {
         return Err(error_from_code(ErrorCode::UnknownServerError));
     }
@@ -132,8 +134,8 @@ fn try_join(
     let generation = group.members()[member_id].epoch;
     sessions.mark_joined(&mut step, member_id, request.session_timeout_ms, request.rebalance_timeout_ms);
     if joining.is_downgrade {
-        // Kafka rebalances only if the target is stale. But other members may also still own the new member's
-        // partitions.
+        // Kafka rebalances the downgraded group only if the target assignment is stale. Thalweg also rebalances if
+        // another member has not reached its target, because that member may still own partitions of the new member.
         let mut others = group.members().iter().filter(|(other, _)| *other != member_id);
         let is_rebalancing = others.any(|(_, other)| !other.is_reconciled_to(group.target_epoch()));
         let reason =
@@ -151,7 +153,7 @@ fn try_join(
 
 /// Returns whether at least one of these protocols is supported by all classic members.
 fn supports_protocols(group: &ConsumerGroup, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
-    // Use sets, because a member can list a million protocols.
+    // Use sets to keep the comparison fast, because a member can list a million protocols.
     let mut left: BTreeSet<&str> = protocols.iter().map(|(name, _)| name.as_str()).collect();
     for classic in group.members().values().filter_map(|member| member.classic.as_ref()) {
         let known: BTreeSet<&str> = classic.supported_protocols.iter().map(|one| &*one.name).collect();
@@ -253,7 +255,8 @@ fn try_sync(
     {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
-    // A member that is revoking partitions has already joined; a later heartbeat tells it to rejoin.
+    // A member that is behind the target epoch must rejoin, unless it is revoking partitions. Such a member has just
+    // joined, and a later heartbeat tells it when to rejoin.
     if group.target_epoch() > member.epoch && member.state != MemberState::UnrevokedPartitions {
         sessions.set_join_deadline(&mut step, member_id, member.rebalance_timeout_ms);
         return Err(error_from_code(ErrorCode::RebalanceInProgress));
@@ -274,12 +277,14 @@ fn try_sync(
     })
 }
 
-/// Handles a Heartbeat request for a group that is not a classic group.
+/// Handles a classic Heartbeat request whose group ID does not belong to a classic group. The sender should be a
+/// classic-protocol member of a consumer group.
 ///
 /// # Errors
 ///
 /// Returns UNKNOWN_MEMBER_ID if there is no such consumer group. Returns REBALANCE_IN_PROGRESS if the member must
-/// rejoin: for a new target, to revoke partitions, or because the partitions it is waiting for were released.
+/// rejoin because there is a new target assignment, because it must revoke partitions, or because the partitions it is
+/// waiting for were released.
 pub(crate) fn heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -329,7 +334,7 @@ pub(crate) fn leave(
             Some(instance) => group.static_member(instance).map(|(id, _)| id),
         };
         let Some(found) = found else { return ErrorCode::UnknownMemberId };
-        // An operator removes a static member by its instance id.
+        // The member ID may be empty, because an operator can remove a static member by its instance ID alone.
         if one.group_instance_id.is_some() && !one.member_id.is_empty() && found != one.member_id {
             return ErrorCode::FencedInstanceId;
         }

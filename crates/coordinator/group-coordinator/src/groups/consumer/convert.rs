@@ -67,7 +67,8 @@ pub(super) fn build_upgraded_group(
 
 enum ConversionError {
     Bytes,
-    /// The assignment has user data from a custom client-side assignor, which would be lost.
+    /// The assignment contains user data from a custom client-side assignor. An upgrade to a consumer group would lose
+    /// that data.
     UserData,
 }
 
@@ -75,7 +76,8 @@ fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
     owned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
 }
 
-/// Converts a classic member. Its last assignment is treated as a target that it has reached.
+/// Converts a classic group member to a consumer group member. The member's last assignment becomes both its current
+/// assignment and its target assignment.
 fn from_classic_member(
     group: &ClassicGroup,
     member: &classic::Member,
@@ -94,7 +96,8 @@ fn from_classic_member(
             }
         }
     }
-    // During its first rebalance the group has no selected protocol yet. All protocols carry the same subscription.
+    // During its first rebalance, the group has not selected a protocol yet. Fall back to the member's first protocol,
+    // which is safe because all of a member's protocols carry the same subscription.
     let first = || member.protocols.first().map_or(&[][..], |(_, metadata)| metadata);
     let metadata = group.protocol().map_or_else(first, |protocol| member.metadata(protocol));
     let subscription = consumer_protocol::subscription(metadata).map_err(|_| ConversionError::Bytes)?;
@@ -140,8 +143,9 @@ pub(super) enum DepartingMembers<'a> {
     Replaced(&'a str),
 }
 
-/// Returns whether the group is downgraded when these members depart, which requires that all remaining members use the
-/// classic protocol. `DepartingMembers::Replaced` identifies the member that a classic member replaces.
+/// Returns whether the consumer group is downgraded to a classic group when the members in `going` depart. A downgrade
+/// requires that all remaining members use the classic protocol. `DepartingMembers::Replaced` identifies a static
+/// member that is being replaced by a classic-protocol member.
 pub(super) fn is_downgrade(group: &ConsumerGroup, going: DepartingMembers<'_>, settings: &Settings) -> bool {
     let (others_are_classic, staying) = match going {
         DepartingMembers::Removed(ids) => {

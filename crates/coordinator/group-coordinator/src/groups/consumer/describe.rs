@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Uuid};
 
-/// Member types of the response.
+/// Values of the `member_type` field in a ConsumerGroupDescribe response.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 

@@ -26,12 +26,13 @@ struct Session {
 #[derive(Debug, Default)]
 pub struct Sessions {
     members: BTreeMap<String, Session>,
-    /// Whether the subscribed topics are unchanged since their hash was computed.
+    /// Whether the group's metadata hash (KIP-1101) is up to date, meaning that no subscribed topic has changed since
+    /// the hash was computed.
     pub(super) is_hash_current: bool,
     /// Whether regular expressions need to be resolved.
     pub(super) needs_regex_resolution: bool,
-    /// Limits regex matches to the topics that the member with the latest heartbeat may describe. `None` allows all
-    /// topics.
+    /// Restricts the topics that the group's regex subscriptions can match. Only topics that the sender of the latest
+    /// heartbeat is authorized to describe can match. `None` allows all topics.
     pub(super) topic_filter: Option<TopicAuthorizer>,
 }
 
@@ -57,7 +58,8 @@ impl Sessions {
             Some(session) => session,
             None => self.members.entry(id.to_owned()).or_default(),
         };
-        // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
+        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
+        // rechecks its deadlines and schedules the next timer.
         let is_set = session.session_deadline.replace(at).is_some_and(|known| known <= at);
         if !is_set {
             step.set_timer(at);

@@ -11,8 +11,9 @@ const HASH_MAGIC_BYTE: u8 = 0;
 /// Maximum number of cached topic hashes.
 const MAX_CACHED_HASHES: usize = 100_000;
 
-/// A cache of per-topic hashes, so that a group change does not rescan all partitions of its topics. As in Kafka, a
-/// change of broker racks is only noticed when the topic changes.
+/// A cache of per-topic metadata hashes, so that a change to a group does not require rescanning all partitions of the
+/// group's topics. As in Kafka, a change to a broker's rack does not affect a topic's hash until the topic itself
+/// changes.
 #[derive(Debug, Default)]
 pub(crate) struct TopicHashes(BTreeMap<Box<str>, u64>);
 
@@ -36,7 +37,8 @@ impl TopicHashes {
 
     /// Returns the combined hash of those `topics` that exist, or 0 if none does.
     pub(crate) fn combined_hash(&mut self, image: &MetadataImage, topics: &BTreeSet<&str>) -> i64 {
-        // Java compares strings by UTF-16 units; topic names are ASCII.
+        // The topics must be hashed in Java's string order, which compares UTF-16 code units. Rust's order is the same
+        // here, because topic names are ASCII.
         let hashes = topics.iter().filter_map(|name| self.topic_hash(image, name));
         let hashes: Vec<u8> = hashes.flat_map(u64::to_le_bytes).collect();
         if hashes.is_empty() { 0 } else { XxHash3_64::oneshot(&hashes).cast_signed() }

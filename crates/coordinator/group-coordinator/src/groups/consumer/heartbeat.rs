@@ -211,7 +211,7 @@ fn updated_member(
             ..Member::default()
         });
     };
-    // Avoid copying for a heartbeat that changes nothing, which is nearly every heartbeat.
+    // Avoid copying the member if the heartbeat changes nothing, which is true of nearly every heartbeat.
     let is_same =
         |value: &Option<Cow<'_, str>>, known: &Option<String>| value.is_none() || value.as_deref() == known.as_deref();
     let has_same_names = request.subscribed_topic_names.as_ref().is_none_or(|names| {
@@ -271,7 +271,8 @@ pub(super) fn update_subscription(
         has_changed = has_other_names || follows != regex::RegexUpdate::Unchanged;
         must_assign = has_other_names
             || follows == regex::RegexUpdate::Resolved
-            // A classic member has no regex to resolve, but may replace a member that had one.
+            // A classic-protocol member has no regex whose resolution would bump the epoch later. If it replaces a
+            // member that had a regex, bump the epoch now.
             || (updated.classic.is_some() && follows != regex::RegexUpdate::Unchanged)
             || target::assignor_name(group, &step.config.settings.consumer) != assignor;
     }

@@ -50,8 +50,9 @@ pub(super) fn handle_leave_heartbeat(
     })
 }
 
-/// Handles a static member's temporary leave. Its partitions are reserved until its session expires. Commits with the
-/// old member ID are fenced from now on, and the returning member owns the partitions as of epoch 0.
+/// Handles a static member that leaves temporarily. The member's partitions stay reserved until its session expires.
+/// From now on, offset commits with the old member ID are fenced. The assignment epoch of each partition is reset to 0,
+/// so the returning member counts as having owned the partitions since epoch 0.
 fn leave_temporarily(group: &mut ConsumerGroup, step: &mut StepContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let since_0 = |owned: &OwnedPartitions| {
@@ -94,7 +95,8 @@ pub(super) fn remove(
         let reason = "downgraded to a classic group: only classic protocol members remain".to_owned();
         match downgrade(groups, id, now, leaving, Some(reason), effects) {
             Ok(()) => return,
-            // A member's subscription cannot be parsed. The group stays a consumer group, without the removed members.
+            // The downgrade failed because a member's subscription cannot be parsed. The group stays a consumer group,
+            // and the departing members are still removed.
             Err(error) => groups.history.event(id, now, error.to_string()),
         }
     }
@@ -151,7 +153,8 @@ fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepCont
     let hash = step.metadata_hash(group);
     step.bump_consumer_epoch(group, hash);
     if group.is_empty() {
-        // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
+        // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
+        // `group.consumer.assignment.interval.ms`.
         let record = records::target_epoch(&step.id, group.epoch, 0);
         step.record(group, record);
     }

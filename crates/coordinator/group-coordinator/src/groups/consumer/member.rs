@@ -178,8 +178,9 @@ impl Member {
     }
 }
 
-/// Converts stored partitions. Records from Kafka before 4.4 have no per-partition epoch; the member epoch is used
-/// instead, or 0 for a static member that has left temporarily.
+/// Converts the partitions in a current assignment record to `OwnedPartitions`. Records written by Kafka before 4.4
+/// have no per-partition assignment epoch. For those records, the member epoch is used instead, or 0 if the member is a
+/// static member that has left temporarily.
 fn owned(listed: &[current::TopicPartitions], epoch: i32) -> OwnedPartitions {
     let topics = listed.iter().map(|topic| {
         let epochs = topic.assignment_epochs.as_deref().filter(|epochs| epochs.len() == topic.partitions.len());

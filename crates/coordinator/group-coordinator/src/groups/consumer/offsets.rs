@@ -4,7 +4,7 @@ use super::{ConsumerGroup, Member};
 use crate::membership::unknown_member;
 use types::{ApiError, ErrorCode, Uuid};
 
-/// From this version on OffsetCommit carries member epochs.
+/// First OffsetCommit version that carries a member epoch.
 const MEMBER_EPOCH_MIN_VERSION: i16 = 9;
 
 /// The result of validating the member of an offset commit.

@@ -27,7 +27,8 @@ pub(super) struct Reconciliation<'a> {
     pub(super) group: &'a ConsumerGroup,
     pub(super) target_epoch: i32,
     pub(super) target: &'a TopicPartitions,
-    /// The member's subscribed topics. Partitions of other topics are revoked.
+    /// The topics that the member subscribes to. The member must revoke any partitions of topics that are not in this
+    /// set.
     pub(super) subscribed: &'a BTreeSet<Uuid>,
     pub(super) has_subscription_changed: bool,
     /// The partitions that the member reports as owned, or `None` if it did not report them.
@@ -63,8 +64,8 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Returns whether the member still owns any of `partitions`. A member that reports nothing is assumed to own them
-    /// all.
+    /// Returns whether the member still owns any of `partitions`. If the member's heartbeat did not report its owned
+    /// partitions, it is assumed to still own all of them.
     fn still_owns_any(&self, partitions: &OwnedPartitions) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|(topic, owned)| {
@@ -110,7 +111,8 @@ impl Reconciliation<'_> {
                 if assigned.get(&topic).is_some_and(|has| has.contains_key(partition)) {
                     continue;
                 }
-                // A partition that this member is itself revoking counts as free, because no other member can own it.
+                // A partition that this same member is revoking can be assigned back to it immediately, because no
+                // other member can own that partition yet.
                 let is_its =
                     member.pending_revocation.get(&topic).is_some_and(|revoking| revoking.contains_key(partition));
                 if self.group.owner_epoch(topic, *partition) == -1 || is_its {

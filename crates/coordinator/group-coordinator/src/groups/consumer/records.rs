@@ -146,7 +146,8 @@ impl ReplayableGroup for ConsumerGroup {
                 });
                 self.set_regex(&key.regular_expression, resolved);
             }
-            // The caller handles the group's tombstone. All other records belong to other group types.
+            // The caller handles the tombstone that deletes the whole group. Any other record that gets here belongs to
+            // another group type.
             _ => {}
         }
     }

@@ -14,7 +14,8 @@ use types::{ApiError, ErrorCode};
 
 /// Maximum size of a compiled regex in bytes.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
-/// Minimum interval in ms between resolutions of a group's regexes.
+/// Minimum interval in ms between two resolutions of a group's regexes. Resolving a regex means matching it against all
+/// topic names.
 const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
 
 /// The topics that a regex matches.
@@ -33,11 +34,13 @@ pub struct ResolvedRegex {
 pub(super) enum RegexUpdate {
     /// The regex is unchanged.
     Unchanged,
-    /// No other member subscribes to the new regex. It will be resolved soon.
+    /// No other member subscribes to the member's new regex, so it has not been matched against the topics yet. It will
+    /// be resolved soon.
     Unresolved,
     /// Another member subscribes to the new regex, but it is not resolved yet.
     ResolutionPending,
-    /// The member's subscribed topics are known and may have changed.
+    /// The topics that the member now subscribes to are already known, so no regex needs resolving. They may differ
+    /// from the member's previous topics.
     Resolved,
 }
 
@@ -71,9 +74,10 @@ pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
         })
     };
     let translated = re2::translate(regex)?;
-    // Compile it without the wrapper first: inside the wrapper, `a)|(b` would be valid.
+    // First compile the pattern without the `^(?:...)$` anchors, to check that it is valid by itself. An invalid
+    // pattern such as `a)|(b` would become valid once it is wrapped in the anchors.
     build(&translated)?;
-    // Kafka matches whole names.
+    // Anchor the pattern, because Kafka requires a regex to match the whole topic name.
     build(&format!("^(?:{translated})$"))
 }
 
@@ -102,9 +106,10 @@ pub(super) fn update_regex(
     }
 }
 
-/// Schedules the resolution of the group's regexes if it is due. [`resolve_all`] does this separately, because matching
-/// every topic against every regex is too expensive for a heartbeat, and because Kafka writes its records in the same
-/// order.
+/// Schedules the resolution of the group's regexes against the existing topics, if it is due.
+///
+/// The resolution runs later, in [`resolve_all`], for two reasons. Matching every topic against every regex is too
+/// expensive to do during a heartbeat, and deferring it produces the records in the same order as in Kafka.
 pub(super) fn schedule_refresh(
     group: &ConsumerGroup,
     sessions: &mut Sessions,
@@ -136,7 +141,8 @@ pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, st
     let regexes: Vec<String> = group.regex_subscribers.keys().cloned().collect();
     let mut others = Vec::new();
     for regex in &regexes {
-        // A log written by Kafka may contain a regex that does not compile here. It must not block the others.
+        // A log written by Kafka may contain a regex that Thalweg cannot compile. Such a regex must not prevent the
+        // group's other regexes from being resolved.
         let mut resolved =
             resolve(regex, step.image, step.now).unwrap_or_else(|_| empty_resolution(step.image, step.now));
         if let Some(TopicAuthorizer(may_know)) = &sessions.topic_filter {
@@ -149,8 +155,8 @@ pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, st
         {
             others.push(regex.as_str());
         }
-        // As in Kafka, write the record even if nothing changed. It stores the resolution time, so that not every
-        // heartbeat triggers another resolution.
+        // As in Kafka, write the record even if the matching topics are unchanged. The record stores the resolution
+        // time, without which every heartbeat would trigger another resolution.
         let record = records::regex(&step.id, regex, &resolved);
         step.record(group, record);
     }

@@ -5,7 +5,7 @@ use crate::Settings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 
-/// Config resource types in the metadata.
+/// The config resource types for brokers and groups, as stored in the cluster metadata.
 const BROKER_RESOURCE: i8 = 4;
 const GROUP_RESOURCE: i8 = 32;
 
@@ -17,8 +17,8 @@ pub(crate) struct ConfigOverrides {
     assignment_interval_ms: Option<i32>,
 }
 
-/// Per-group config overrides and the broker-level defaults. Extracted from the metadata when it changes, because every
-/// heartbeat reads them.
+/// Per-group config overrides and the broker-level defaults. Every heartbeat reads these values, so they are extracted
+/// from the cluster metadata once per metadata change.
 #[derive(Debug, Default)]
 pub(crate) struct GroupConfigOverrides {
     by_group: BTreeMap<Box<str>, ConfigOverrides>,
@@ -105,7 +105,8 @@ impl StepContext<'_> {
         }
         sessions.is_hash_current = true;
         if group.has_partition_metadata {
-            // Kafka before 4.1 stored the topic metadata in this record. The hash replaces it.
+            // Kafka before 4.1 stored topic metadata in a partition metadata record. Delete that record, because the
+            // metadata hash replaces it.
             let record = records::partition_metadata_tombstone(&self.id);
             self.record(group, record);
         }

@@ -7,8 +7,10 @@ use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ErrorCode, Uuid};
 
-/// Computes the target assignment for the group epoch. Does nothing if it is up to date or the previous one is more
-/// recent than `group.consumer.assignment.interval.ms`; members then keep reconciling toward the previous target.
+/// Computes the target assignment for the current group epoch.
+///
+/// Does nothing if the target is already up to date, or if it was computed less than
+/// `group.consumer.assignment.interval.ms` ago. Members then keep reconciling toward the existing target.
 ///
 /// # Errors
 ///
@@ -29,21 +31,22 @@ pub(super) fn update(group: &mut ConsumerGroup, step: &mut StepContext<'_>) -> R
     Ok(())
 }
 
-/// Returns whether the assignment interval has elapsed. A target without a timestamp, as in a previously empty group,
-/// is replaced immediately.
+/// Returns whether the assignment interval has elapsed since the target assignment was computed. Always true if the
+/// target has no timestamp, as in a group that was just empty.
 fn is_time(group: &ConsumerGroup, step: &StepContext<'_>) -> bool {
     let interval_ms = i64::from(step.assignment_interval_ms());
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }
 
-/// Returns the name of the group's assignor: the one that most members request, or else the broker's first.
+/// Returns the name of the group's assignor: the one that most members request or, if no member requests one, the first
+/// assignor configured on the broker.
 pub(super) fn assignor_name<'a>(group: &'a ConsumerGroup, settings: &'a ConsumerSettings) -> &'a str {
     let first = || settings.assignors.first().map_or(AssignorKind::Uniform.name(), String::as_str);
     group.preferred_assignor().unwrap_or_else(first)
 }
 
-/// Returns the group's assignor. A log written by Kafka may name a custom one; the first configured built-in assignor
-/// is used instead.
+/// Returns the group's assignor. A log written by Kafka may name a custom assignor, which Thalweg does not have. In
+/// that case, the first configured built-in assignor is used.
 fn assignor(group: &ConsumerGroup, settings: &ConsumerSettings) -> AssignorKind {
     let by_name = AssignorKind::from_name(assignor_name(group, settings));
     let known = || settings.assignors.iter().find_map(|name| AssignorKind::from_name(name));

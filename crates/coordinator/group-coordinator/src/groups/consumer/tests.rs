@@ -199,7 +199,7 @@ fn partitions_move_only_after_revocation() {
 }
 
 #[test]
-fn leaving_members_partitions_are_reassigned() {
+fn partitions_are_reassigned_when_their_member_leaves() {
     let mut world = new_harness(no_delay_settings());
     let epoch = setup_two_members(&mut world);
     let mark = world.log.len();
@@ -255,7 +255,7 @@ fn member_that_does_not_revoke_in_time_is_fenced() {
 }
 
 #[test]
-fn member_that_revokes_in_time_stays() {
+fn member_that_revokes_partitions_in_time_stays_in_group() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
     heartbeat_ok(&mut world, &join_heartbeat("b"));
@@ -312,7 +312,7 @@ fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
         "a member with the current epoch should be able to commit any partition"
     );
     assert_eq!(world.commit_offset("a", epoch + 1, of_a, 6), ErrorCode::StaleMemberEpoch);
-    // The member has owned the partition since epoch 2 and has since received epoch 3.
+    // The member is at epoch 3 but has owned the partition since epoch 2, so a commit with epoch 2 is accepted.
     assert_eq!(world.commit_offset("a", epoch - 1, of_a, 7), ErrorCode::None);
     assert_eq!(world.commit_offset("a", 1, of_a, 8), ErrorCode::StaleMemberEpoch);
     assert_eq!(
@@ -336,7 +336,7 @@ fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
 }
 
 #[test]
-fn partition_can_be_committed_until_it_is_revoked() {
+fn member_can_commit_offsets_for_partition_until_it_has_revoked_it() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &join_heartbeat("a"));
     heartbeat_ok(&mut world, &join_heartbeat("b"));
@@ -440,7 +440,7 @@ fn metadata_hash_detects_new_topics_and_partitions() {
 }
 
 #[test]
-fn deleted_topic_is_revoked() {
+fn partitions_of_deleted_topic_are_revoked() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &TestHeartbeat { topics: Some(vec!["t", "u"]), ..join_heartbeat("a") });
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
@@ -528,7 +528,7 @@ fn members_select_the_server_assignor() {
 }
 
 #[test]
-fn assignment_interval_limits_target_computation() {
+fn target_assignment_is_computed_at_most_once_per_assignment_interval() {
     let mut world = new_harness(Settings::default());
     heartbeat_ok(&mut world, &join_heartbeat("a"));
     world.advance_ms(500);
@@ -540,13 +540,14 @@ fn assignment_interval_limits_target_computation() {
     world.advance_ms(500);
     heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     assert_eq!(group(&world).target_epoch(), 3);
-    // A previously empty group does not wait for the interval.
+    // When a member joins an empty group, the assignment is computed without waiting for the assignment interval.
     heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
     heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
     assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &join_heartbeat("c"))).map(|all| all.len()), Some(6));
 }
 
-/// A log containing such a record could not be loaded again.
+/// An oversized subscription must not be persisted, because a log that contains such a large record could not be loaded
+/// again.
 #[test]
 fn oversized_subscription_is_rejected() {
     let long: &'static str = "x".repeat(30_000).leak();
@@ -597,7 +598,7 @@ fn invalid_heartbeats_are_rejected_without_side_effects() {
 }
 
 #[test]
-fn group_survives_coordinator_failover_r41() {
+fn group_survives_coordinator_failover() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
     heartbeat_ok(&mut world, &join_heartbeat("b"));
@@ -635,7 +636,8 @@ fn records_in_unexpected_order_can_be_loaded() {
     let mut tombstones: Vec<Record> = log.iter().filter(|record| record.is_tombstone()).cloned().collect();
     tombstones.push(super::records::epoch_tombstone("g"));
     tombstones.push(crate::ClassicGroup::tombstone("g"));
-    // Tombstones for records removed by compaction, offsets before the group, and duplicate records.
+    // Build a log in an unusual order. It has tombstones whose records were already compacted away, offsets that
+    // precede their group's records, and duplicate records.
     world.log = tombstones.iter().cloned().chain(log.clone()).chain(log).collect();
     world.reload();
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
@@ -645,7 +647,7 @@ fn records_in_unexpected_order_can_be_loaded() {
 }
 
 #[test]
-fn only_empty_group_is_deleted_with_its_offsets() {
+fn group_and_its_offsets_can_be_deleted_only_when_group_is_empty() {
     let mut world = new_harness(no_delay_settings());
     heartbeat_ok(&mut world, &join_heartbeat("a"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
@@ -660,7 +662,7 @@ fn only_empty_group_is_deleted_with_its_offsets() {
 }
 
 #[test]
-fn offsets_expire_only_after_group_is_empty_kip_211() {
+fn offsets_expire_only_after_group_is_empty() {
     let week_ms = 7 * 24 * 3_600 * 1_000;
     let mut world = new_harness(Settings { offsets_retention_check_ms: week_ms / 2, ..no_delay_settings() });
     heartbeat_ok(&mut world, &join_heartbeat("a"));
@@ -686,7 +688,7 @@ fn offsets_expire_only_after_group_is_empty_kip_211() {
 }
 
 #[test]
-fn simple_group_becomes_a_consumer_group() {
+fn group_with_only_offsets_becomes_consumer_group_when_member_joins() {
     let mut world = new_harness(no_delay_settings());
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
     let mark = world.log.len();
@@ -726,9 +728,10 @@ fn group_configs_apply_within_broker_bounds() {
     assert!(group(&world).is_empty());
 }
 
-/// Happens if this node's clock was set back or the previous coordinator's clock was ahead.
+/// A target assignment has a timestamp in the future if this node's clock was set back or the previous coordinator's
+/// clock was ahead.
 #[test]
-fn target_with_future_timestamp_is_replaced_immediately() {
+fn target_assignment_with_future_timestamp_is_recomputed_immediately() {
     let mut world = new_harness(Settings::default());
     world.now.wall = Timestamp(10_000_000);
     heartbeat_ok(&mut world, &join_heartbeat("a"));

@@ -135,7 +135,8 @@ pub(super) fn check_group_size(
     Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason))
 }
 
-/// Validates the join of a static member, which is either new or replaces one that left temporarily.
+/// Validates the join of a static member. The joining member must either have a new instance ID or replace a member
+/// that left temporarily.
 fn validate_static_join(
     group: &ConsumerGroup,
     member_id: &str,
@@ -144,7 +145,8 @@ fn validate_static_join(
     let Some((known, member)) = group.static_member(instance) else {
         return Ok(ValidatedHeartbeat { replaced_member_id: None });
     };
-    // A classic-protocol member cannot signal a temporary leave, so the new member fences it.
+    // The instance ID is free only if its current holder has left temporarily. A classic-protocol member is the
+    // exception: it cannot signal a temporary leave, so the new member fences it.
     if member.epoch != STATIC_LEAVE_EPOCH && member.classic.is_none() {
         return Err(unreleased_instance_error(member_id, instance, known));
     }

@@ -58,7 +58,8 @@ impl Groups {
         self.commit(checked, cx, request, Some(transaction), effects);
     }
 
-    /// Writes the marker for a transaction that may have committed offsets to this partition.
+    /// Writes a transaction marker to this `__consumer_offsets` partition, ending a transaction that may have committed
+    /// offsets here.
     pub fn write_marker(&mut self, ticket: PendingRequestId, end: TransactionEnd, effects: &mut Effects<Groups>) {
         effects.end_transaction(end);
         effects.reply(ticket, Ok(Reply::Done));
@@ -152,8 +153,8 @@ impl Groups {
         }
     }
 
-    /// Validates a transactional offset commit. The member is optional because older clients omit it, but if given, it
-    /// must belong to the group.
+    /// Validates a transactional offset commit. The member ID is optional because older clients omit it. If a member ID
+    /// is given, that member must belong to the group.
     fn check_commit_in_transaction(&self, request: &OffsetCommitRequest<'_>) -> Result<(), ApiError> {
         let (id, member, instance) = (&*request.group_id, &*request.member_id, request.group_instance_id.as_deref());
         let generation = request.generation_id_or_member_epoch;
@@ -171,9 +172,11 @@ impl Groups {
         }
     }
 
-    /// Checks the partitions of a consumer group commit. A member with a stale epoch may still commit partitions that
-    /// it has owned throughout. Any other partition rejects the entire commit, unless that partition fails anyway for
-    /// oversized metadata.
+    /// Checks that a consumer group member may commit offsets for the requested partitions.
+    ///
+    /// A member with a stale epoch may commit only partitions that it has owned continuously since that epoch.
+    /// Including any other partition causes the entire commit to be rejected. A partition whose offset metadata is too
+    /// large is not checked, because its commit fails anyway.
     fn check_partitions(&self, request: &OffsetCommitRequest<'_>) -> Result<(), ApiError> {
         let id = &*request.group_id;
         let Some(Group::Consumer(group, _)) = self.groups.get(id) else { return Ok(()) };
@@ -215,7 +218,7 @@ impl Groups {
             metadata: Cow::Owned(metadata.to_owned()),
             commit_timestamp: now.wall.0,
             expire_timestamp,
-            // The record version with an expiry time has no topic ID field.
+            // A commit with an explicit expiry time is stored in an older record version, which has no topic ID field.
             topic_id: if expire_timestamp == -1 { topic.topic_id } else { types::Uuid::ZERO },
             ..OffsetCommitValue::default()
         };
@@ -301,7 +304,8 @@ impl Groups {
                 Group::Streams(group, _) if is_done && group.is_empty() => {
                     group.tombstones(id).into_iter().for_each(|record| effects.append(record));
                 }
-                // As in Kafka, a share group stays until it is explicitly deleted: its offsets are not stored here.
+                // As in Kafka, a share group never expires and must be deleted explicitly, because the group
+                // coordinator does not store its offsets.
                 Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
             }
             effects.end_atomic_part();

@@ -39,7 +39,7 @@ fn transactional_offsets_take_effect_on_commit() {
 }
 
 #[test]
-fn later_plain_commit_wins_over_transactional_commit() {
+fn later_non_transactional_offset_commit_overrides_transactional_one() {
     let mut offsets = Offsets::default();
     offsets.apply(&key(), Some(&value(5)), transactional_origin(0));
     offsets.apply(&key(), Some(&value(6)), non_transactional_origin(1));
@@ -84,7 +84,7 @@ fn short_timeout_settings() -> Settings {
 }
 
 #[test]
-fn empty_group_and_its_offsets_expire_kip_211() {
+fn empty_group_and_its_offsets_expire_after_retention_period() {
     let mut world = Harness::new(short_timeout_settings());
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
     world.advance_ms(90_000);
@@ -156,8 +156,8 @@ fn offsets_do_not_expire_during_rebalance() {
     );
 }
 
-/// Kafka before 2.2 wrote an expiry time into each record, or -1 for none. -1 must not be treated as a time in the past
-/// (KAFKA-8069).
+/// Kafka before 2.2 wrote an expiry time into each offset commit record, using -1 for "no expiry time". Loading such a
+/// record must not treat -1 as a time in the past (KAFKA-8069).
 #[test]
 fn loaded_offset_with_unset_or_future_expiry_is_kept() {
     let bytes = |partition: i32, expiry: i64| {

@@ -1,5 +1,5 @@
-//! The simple assignor of KIP-932. It balances both the members per partition and the partitions per member. Members
-//! keep their partitions as far as that allows.
+//! The simple assignor for share groups (KIP-932). It balances both the number of members per partition and the number
+//! of partitions per member. Within those constraints, members keep as many of their current partitions as possible.
 
 use crate::assignor::{GroupAssignment, TopicPartitions};
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ pub(super) struct MemberSpec<'a> {
     pub(super) previous_target: &'a TopicPartitions,
 }
 
-/// Computes the target assignment. Homogeneous subscriptions are balanced across all topics together, others topic by
-/// topic.
+/// Computes the target assignment. If all members have the same subscription, partitions are balanced across all topics
+/// together. Otherwise, each topic is balanced separately.
 pub(super) fn assign(members: &[MemberSpec<'_>], assignable: &TopicPartitions) -> GroupAssignment {
     let mut assigned: GroupAssignment =
         members.iter().map(|member| (member.id.to_owned(), TopicPartitions::new())).collect();
@@ -43,7 +43,8 @@ fn distribute(members: &[MemberSpec<'_>], topic_partitions: &[(Uuid, i32)], assi
     if topic_partitions.is_empty() {
         return;
     }
-    // The number of members per partition, and the total number of assignments.
+    // `readers` is the number of members that share each partition, and `all` is the total number of (member,
+    // partition) pairs to assign.
     let readers = members.len().div_ceil(topic_partitions.len());
     let all = readers * topic_partitions.len();
     let quota = |at: usize| (all * (at + 1)).div_ceil(members.len()) - (all * at).div_ceil(members.len());
@@ -60,7 +61,8 @@ fn distribute(members: &[MemberSpec<'_>], topic_partitions: &[(Uuid, i32)], assi
     }
     let mut next = 0;
     for owners in &mut owners {
-        // After a full pass without a match, no member can take the partition.
+        // Offer the partition to the members in round-robin order. Stop once every member has been skipped in a row,
+        // because then no member can take the partition.
         let mut passed = 0;
         while owners.len() < readers && passed < members.len() {
             let at = next % members.len();

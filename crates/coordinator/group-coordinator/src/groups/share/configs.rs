@@ -1,10 +1,11 @@
-//! Effective share group settings: the group's overrides clamped to the broker's bounds, or else the broker's defaults.
+//! Effective settings of share groups. Each setting is the group's own override, clamped to the broker's bounds, or the
+//! broker's default if the group has no override.
 
 use crate::Settings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 
-/// Config resource types in the metadata.
+/// The config resource types for brokers and groups, as stored in the cluster metadata.
 const BROKER_RESOURCE: i8 = 4;
 const GROUP_RESOURCE: i8 = 32;
 
@@ -14,11 +15,13 @@ pub(crate) struct Config {
     pub(super) session_timeout_ms: i32,
     pub(super) heartbeat_interval_ms: i32,
     pub(super) assignment_interval_ms: i32,
-    /// Time after which an unfinished state initialization is requested again from the share coordinator.
+    /// Time after which the group coordinator repeats its request to the share coordinator to initialize partition
+    /// state, if the earlier request has not completed.
     pub(super) initialize_retry_ms: i64,
 }
 
-/// The settings of all groups. Extracted from the metadata when it changes, because every heartbeat reads them.
+/// The settings of all share groups. Every heartbeat reads them, so they are extracted from the cluster metadata once
+/// per metadata change.
 #[derive(Debug)]
 pub(crate) struct Configs {
     by_group: BTreeMap<Box<str>, Config>,

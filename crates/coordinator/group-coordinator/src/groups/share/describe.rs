@@ -64,7 +64,8 @@ impl ShareGroup {
     }
 }
 
-/// Describes a member. Deleted topics have no name and are omitted.
+/// Describes a member. Partitions of deleted topics are omitted from its assignment, because those topics no longer
+/// have a name.
 fn describe_member(id: &str, member: &Member, image: &MetadataImage) -> m::Member<'static> {
     let topics = member.assigned.iter().filter_map(|(topic_id, partitions)| {
         Some(m::TopicPartitions {

@@ -12,8 +12,8 @@ use protocol::messages::share_group_heartbeat_response::{Assignment, ShareGroupH
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
 
-/// A heartbeat response, and the partition states that the share coordinator must initialize. The response does not
-/// wait for the initialization.
+/// A ShareGroupHeartbeat response, together with the partition states that the share coordinator must initialize. The
+/// response is sent without waiting for the initialization.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
     /// The response.
@@ -105,7 +105,7 @@ fn validate_membership(
         Some(known) => known,
         None => return Err(unknown_member(id, member_id)),
     };
-    // A member that missed the response with its latest epoch sends the previous one.
+    // Also accept the previous epoch, because the member may have missed the response that carried its latest epoch.
     if member_epoch == known.epoch || member_epoch == known.previous_epoch {
         return Ok(());
     }
@@ -169,7 +169,7 @@ fn update_subscription(
     let id = &*request.member_id;
     let known = group.members.get(id);
     let names = request.subscribed_topic_names.as_ref();
-    // Avoid copying for a heartbeat that changes nothing, which is nearly every heartbeat.
+    // Avoid copying the member if the heartbeat changes nothing, which is true of nearly every heartbeat.
     if let Some(known) = known.filter(|_| names.is_none() && request.rack_id.is_none())
         && (cx.client_id, cx.client_host) == (known.client_id.as_str(), known.client_host.as_str())
     {
@@ -195,7 +195,8 @@ fn update_subscription(
     has_other_topics
 }
 
-/// Moves a member to its target. Returns whether its assigned partitions changed.
+/// Updates a member's current assignment to match its target assignment. Returns whether the member's assigned
+/// partitions changed.
 fn reconcile(group: &mut ShareGroup, step: &mut StepContext<'_>, id: &str, is_next_epoch: bool) -> bool {
     let member = &group.members[id];
     if !is_next_epoch && member.epoch == group.target_epoch {

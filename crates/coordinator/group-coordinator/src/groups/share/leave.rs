@@ -60,7 +60,8 @@ pub(super) fn remove(
     let hash = step.metadata_hash(group);
     step.bump_share_epoch(group, hash);
     if group.is_empty() {
-        // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
+        // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
+        // `group.share.assignment.interval.ms`.
         let record = records::target_epoch(&step.id, group.epoch, 0);
         step.record(group, record);
     }

@@ -1,5 +1,7 @@
 //! The group coordinator's part of AlterShareGroupOffsets, DeleteShareGroupOffsets (KIP-932) and share group deletion.
-//! The offsets themselves are stored by the share coordinator, which is called between the steps.
+//!
+//! The offsets themselves are stored by the share coordinator. Each request therefore runs in two steps in the group
+//! coordinator, with a call to the share coordinator in between.
 
 use super::{
     Initialize, PartitionsByTopicId, ShareGroup, SoftState, StatePartitionMetadata, StepContext, not_found_error,
@@ -17,10 +19,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ErrorCode, Uuid};
 
-/// An AlterShareGroupOffsets response, and the states that the share coordinator must reinitialize before it is sent.
+/// An AlterShareGroupOffsets response, together with the partition states that the share coordinator must reinitialize
+/// before the response is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterOffsetsResult {
-    /// The result for each partition, provided that the share coordinator succeeds.
+    /// The result to return for each partition if the share coordinator reinitializes its state successfully.
     pub topics: Vec<AlterShareGroupOffsetsResponseTopic<'static>>,
     /// The states to initialize.
     pub initialize: Initialize,
@@ -31,7 +34,8 @@ pub struct AlterOffsetsResult {
 pub struct Deleted {
     /// The topics to delete, with all partitions that have state.
     pub topics: PartitionsByTopicId,
-    /// Topics that do not exist or have no state for the group, with the error.
+    /// Requested topics that cannot be deleted because they do not exist or the group has no state for them, each with
+    /// the error to return.
     pub unknown: Vec<(String, ApiError)>,
 }
 
@@ -45,7 +49,8 @@ fn name_and_partitions(topic: &TopicImage) -> (String, BTreeSet<i32>) {
 }
 
 impl Groups {
-    /// Responds with the partitions for which a group has state. As in Kafka, an unknown group has none.
+    /// Responds with the partitions for which a share group has state in the share coordinator. As in Kafka, the
+    /// response for an unknown group is an empty list.
     pub fn list_share_partitions(&mut self, cx: RequestContext<'_>, id: &str, effects: &mut Effects<Groups>) {
         let partitions = match self.groups.get(id) {
             Some(Group::Share(ShareGroup { states: Some(states), .. }, _)) => states.initialized.clone(),
@@ -54,7 +59,7 @@ impl Groups {
         effects.reply(cx.request_id, Ok(Reply::SharePartitions(partitions)));
     }
 
-    /// Records the share coordinator's result for a state initialization. `succeeded` is true if it succeeded.
+    /// Records whether the share coordinator succeeded in initializing the state of a group's partitions.
     pub fn on_share_state_initialized(
         &mut self,
         now: Now,

@@ -123,7 +123,8 @@ impl ReplayableGroup for ShareGroup {
                 }
             }
             Record::ShareStates(_, value) => self.states = value.as_ref().map(StatePartitionMetadata::from_record),
-            // The caller handles the group's tombstone. All other records belong to other group types.
+            // The caller handles the tombstone that deletes the whole group. Any other record that gets here belongs to
+            // another group type.
             _ => {}
         }
     }

@@ -12,7 +12,8 @@ use types::{Monotonic, Uuid};
 pub struct SoftState {
     /// The session deadline of each member.
     members: BTreeMap<String, Monotonic>,
-    /// Whether the subscribed topics are unchanged since their hash was computed.
+    /// Whether the group's metadata hash is up to date, meaning that no subscribed topic has changed since the hash was
+    /// computed.
     pub(super) is_hash_current: bool,
     /// When state initialization was last requested from the share coordinator, by topic.
     pub(super) init_requested_at: BTreeMap<Uuid, Monotonic>,
@@ -26,7 +27,8 @@ impl SoftState {
             Some(known) => Some(std::mem::replace(known, at)),
             None => self.members.insert(id.to_owned(), at),
         };
-        // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
+        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
+        // rechecks its deadlines and schedules the next timer.
         if known.is_none_or(|known| known > at) {
             step.set_timer(at);
         }

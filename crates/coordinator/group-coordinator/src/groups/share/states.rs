@@ -81,8 +81,8 @@ impl StatePartitionMetadata {
         self.deleting.remove(&topic).is_some() || known.contains(&true)
     }
 
-    /// Completes the initialization of these partitions: marks them initialized if `succeeded`, and abandons it
-    /// otherwise.
+    /// Finishes the pending state initialization of the given partitions. If `succeeded` is true, the partitions are
+    /// marked as initialized. Otherwise, they are only removed from the set of initializing partitions.
     pub(super) fn complete_initialization(
         &mut self,
         topics: &BTreeMap<Uuid, BTreeSet<i32>>,
@@ -105,7 +105,7 @@ impl StatePartitionMetadata {
 }
 
 impl ShareGroup {
-    /// Returns whether some initialized partitions of subscribed topics are in no member's target.
+    /// Returns whether a subscribed topic has an initialized partition that is not in any member's target assignment.
     pub(super) fn has_unassigned_partitions(&self) -> bool {
         let Some(states) = self.states.as_ref().filter(|_| !self.is_empty()) else { return false };
         let (subscribed, nothing) = (self.subscribed_topics(), BTreeSet::new());
@@ -141,7 +141,8 @@ pub(super) fn initialize(
         if missing.is_empty() {
             continue;
         }
-        // All records of a partition that was added later are new to the group.
+        // If the group already has state for this topic, the missing partitions were added later. Start them at offset
+        // 0, because all of their records are new to the group.
         let start = if initialized.is_empty() { UNINITIALIZED_START_OFFSET } else { 0 };
         topics.insert(id, missing.iter().map(|partition| (*partition, start)).collect());
         next.initializing.entry(id).or_insert_with(|| (name.to_owned(), BTreeSet::new())).1.extend(missing);

@@ -18,7 +18,8 @@ impl StepContext<'_> {
         self.event_counters.share_rebalances += 1;
     }
 
-    /// Closes the current rebalance history entry once the group epoch has a target. Members reach it without further
+    /// Closes the current entry in the rebalance history once a target assignment exists for the group epoch. The
+    /// rebalance is complete at that point, because share group members reach their targets without further
     /// coordination.
     pub(super) fn finish_rebalance_if_assigned(&mut self, group: &ShareGroup) {
         if self.rebalance_history.is_rebalancing(&self.id) && (group.is_empty() || group.target_epoch >= group.epoch) {

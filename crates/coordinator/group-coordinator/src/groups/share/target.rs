@@ -6,8 +6,8 @@ use crate::assignor::TopicPartitions;
 use std::collections::BTreeSet;
 use types::Uuid;
 
-/// Computes the target assignment for the group epoch. Does nothing if it is up to date or the previous one is more
-/// recent than `group.share.assignment.interval.ms`.
+/// Computes the target assignment for the current group epoch. Does nothing if the target is already up to date, or if
+/// it was computed less than `group.share.assignment.interval.ms` ago.
 pub(super) fn update(group: &mut ShareGroup, step: &mut StepContext<'_>) {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return;

@@ -93,9 +93,10 @@ fn partitions_are_assigned_only_after_state_is_initialized() {
     assert_eq!(epoch_and_partitions(&heartbeat(&mut world, "a", 3, &[]).unwrap()).0, 4);
 }
 
-/// Regression test, found by the simulator: a group got no partitions until the clock caught up.
+/// Regression test for a bug found by the simulator: after the wall clock was set back, a group got no partitions until
+/// the clock had caught up.
 #[test]
-fn clock_set_back_does_not_delay_assignment() {
+fn setting_clock_back_does_not_delay_assignment() {
     let mut world = new_harness();
     world.now.wall = Timestamp(10_000_000);
     let initialize =
@@ -106,7 +107,7 @@ fn clock_set_back_does_not_delay_assignment() {
 }
 
 #[test]
-fn unacknowledged_initialization_is_retried() {
+fn share_state_initialization_is_retried_after_timeout_or_failure() {
     let mut world = new_harness();
     let first = heartbeat(&mut world, "a", 0, &["t"]).unwrap().initialize.unwrap();
     world.advance_ms(29_000);
@@ -123,7 +124,7 @@ fn unacknowledged_initialization_is_retried() {
 }
 
 #[test]
-fn members_are_rejected_leave_and_time_out() {
+fn share_group_tracks_membership_through_invalid_heartbeats_leave_and_timeout() {
     let mut world = new_harness();
     let code = |response: Result<Heartbeat, ApiError>| response.map_or_else(|error| error.code, |_| ErrorCode::None);
     assert_eq!(code(heartbeat(&mut world, "a", 0, &[])), ErrorCode::InvalidRequest);

@@ -24,7 +24,8 @@ fn take_counters(world: &mut Harness) -> EventCounters {
     world.shard.run_operation(|groups, _| groups.take_counters())
 }
 
-/// Returns the occupied classic and consumer group states, and the number of offsets.
+/// Returns the names of the states that at least one classic group is in, the same list for consumer groups, and the
+/// number of committed offsets.
 fn group_counts(world: &Harness) -> (Vec<&'static str>, Vec<&'static str>, u64) {
     let mut counts = GroupCounts::default();
     world.shard.machine().count(&mut counts);

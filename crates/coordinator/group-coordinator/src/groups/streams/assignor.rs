@@ -1,7 +1,9 @@
-//! The sticky task assignor. As far as balance allows, tasks stay with the members that own them or have their state.
+//! The sticky task assignor. As far as balance allows, a task stays with the member that owns it or that has its local
+//! state.
 //!
-//! Members differ by at most one active task. Including standbys, they also differ by at most one task if there are
-//! enough processes: the threads of a process share its disk, so a standby must be in another process.
+//! Members' active task counts differ by at most one. Their total task counts, including standbys, also differ by at
+//! most one if there are enough processes. The number of processes matters because the threads of a process share a
+//! disk, so a standby must be placed in a different process from the task's other copies.
 
 use super::tasks::{Role, Task, Tasks};
 use std::cmp::Reverse;
@@ -29,7 +31,8 @@ pub(super) struct Subtopology {
     pub(super) has_state: bool,
 }
 
-/// Per-member task limits that assign all tasks with counts differing by at most one.
+/// Per-member limits on the number of tasks. The limits are chosen so that every task can be assigned and members' task
+/// counts differ by at most one.
 struct TaskQuota {
     min_tasks: usize,
     /// Number of members that may still have one task more than `min_tasks`.
@@ -101,14 +104,16 @@ impl<'a> TaskAssignmentPlan<'a> {
         self.process_loads.entry(self.members[at].process).or_default().0 += 1;
     }
 
-    /// Returns a member's load for ranking: first its own task count, then its process's tasks per member.
+    /// Returns the key by which members are ranked by load: first the member's own task count, then the number of tasks
+    /// per member in its process.
     fn load(&self, at: usize) -> (usize, usize) {
         let (tasks, members) = self.process_loads.get(self.members[at].process).copied().unwrap_or_default();
         (self.task_counts[at], tasks * 1_000 / members.max(1))
     }
 
-    /// Assigns active tasks in three passes: keep tasks with their previous owners, move others to members that have
-    /// their state, and give the rest to the least loaded members.
+    /// Assigns active tasks in three passes. The first pass keeps tasks with their previous owners. The second moves
+    /// unassigned tasks to members that have their local state. The third gives all remaining tasks to the least loaded
+    /// members.
     fn assign_active(&mut self, tasks: BTreeSet<Task>) {
         let mut quota = TaskQuota::new(tasks.len(), self.members.len());
         let owners: BTreeMap<&Task, usize> = self
@@ -135,7 +140,8 @@ impl<'a> TaskAssignmentPlan<'a> {
         }
         left.retain(|task| {
             let Some(holders) = copies.get(task) else { return true };
-            // Prefer a standby, which is kept up to date. Other local state is ranked by its reported offset.
+            // Prefer a member that has a standby of the task, because a standby is kept up to date. Rank other members
+            // that have local state by the changelog offset that they reported.
             let rank = |at: &usize| {
                 let member = &self.members[*at];
                 let is_copy = member.previous_tasks.has_passive(task);
@@ -157,12 +163,16 @@ impl<'a> TaskAssignmentPlan<'a> {
         }
     }
 
-    /// Assigns each standby to a process that does not have the task in any role. Prefers members whose tags differ
-    /// from the task's other holders, then those with the task's state and spare capacity, then the least loaded.
+    /// Assigns each standby task to a process that does not already hold the task in any role. Among the eligible
+    /// members, the order of preference is:
+    ///
+    /// 1. Members whose client tags differ from those of the task's other holders.
+    /// 2. Members that have the task's local state and spare capacity.
+    /// 3. The least loaded members.
     fn assign_standbys(&mut self, tasks: &[Task], replicas: usize, active: usize) {
         let mut quota = TaskQuota::new(active + tasks.len() * replicas, self.members.len());
         for count in &self.task_counts {
-            // Account for the slots that active tasks have used.
+            // A member whose active tasks already exceed the per-member minimum uses up one of the quota's extra slots.
             if *count > quota.min_tasks {
                 quota.extra_slots = quota.extra_slots.saturating_sub(1);
             }

@@ -1,12 +1,12 @@
-//! Effective streams group settings: the group's overrides clamped to the broker's bounds, or else the broker's
-//! defaults.
+//! Effective settings of streams groups. Each setting is the group's own override, clamped to the broker's bounds, or
+//! the broker's default if the group has no override.
 
 use crate::Settings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Config resource types in the metadata.
+/// The config resource types for brokers and groups, as stored in the cluster metadata.
 const BROKER_RESOURCE: i8 = 4;
 const GROUP_RESOURCE: i8 = 32;
 
@@ -18,11 +18,13 @@ pub(crate) struct Config {
     pub(super) assignment_interval_ms: i32,
     pub(super) initial_rebalance_delay_ms: i32,
     pub(super) standby_replicas: i32,
-    /// Names of client tags over which standbys are spread.
+    /// Names of the client tags used for rack-aware assignment. Standby tasks are spread across members that have
+    /// different values for these tags.
     pub(super) rack_tags: Vec<String>,
 }
 
-/// The settings of all groups. Extracted from the metadata when it changes, because every heartbeat reads them.
+/// The settings of all streams groups. Every heartbeat reads them, so they are extracted from the cluster metadata once
+/// per metadata change.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Configs {
     by_group: BTreeMap<Box<str>, Arc<Config>>,

@@ -67,7 +67,7 @@ impl Groups {
         effects.reply(cx.request_id, Ok(Reply::StreamsDescribe(described)));
     }
 
-    /// Stores the topology description that was requested from a member.
+    /// Stores a topology description (KIP-1331) that a member has sent at the coordinator's request.
     ///
     /// # Errors
     ///

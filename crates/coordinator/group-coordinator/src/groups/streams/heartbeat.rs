@@ -109,7 +109,8 @@ fn apply_heartbeat(
         None
     } else if live.initial_delay_end.is_some() {
         Some("Assignment delayed due to the configured initial rebalance delay.")
-    // Members that had no tasks because a topic was missing do not wait for the assignment interval.
+    // If the topology has just become ready, assign tasks without waiting for the assignment interval. Members had no
+    // tasks while a required topic was missing.
     } else if is_newly_ready || target::is_time(group, step) {
         target::update(group, live, step);
         None
@@ -166,7 +167,7 @@ fn updated_metadata(
         && request.user_endpoint.is_none()
         && request.client_tags.is_none();
     let known = known.map(|member| &member.metadata);
-    // Avoid copying for a heartbeat that changes nothing, which is nearly every heartbeat.
+    // Avoid copying the member's metadata if the heartbeat changes nothing, which is true of nearly every heartbeat.
     if is_unchanged
         && known.is_some_and(|known| (&*known.client_id, &*known.client_host) == (cx.client_id, cx.client_host))
     {
@@ -218,8 +219,8 @@ fn describe(
     if known.and_then(|known| known.user_endpoint.as_ref()) != metadata.user_endpoint.as_ref() {
         live.endpoint_epoch += 1;
     }
-    // A static member may change its client ID and address without a rebalance. That is the purpose of static
-    // membership.
+    // A change to a static member's client ID or address does not trigger a rebalance, because static membership exists
+    // to let a member restart without one.
     let must_assign = known.is_none_or(|known| {
         let decisive = |value: &StreamsGroupMemberMetadataValue<'_>| {
             (value.topology_epoch, value.process_id.to_string(), value.rack_id.as_deref().map(str::to_owned))
@@ -241,7 +242,8 @@ fn describe(
     must_assign
 }
 
-/// Stores the member's changelog offsets, so that tasks can be assigned where their state is.
+/// Stores the changelog offsets that the member reports, so that the assignor can give each task to a member that
+/// already has the task's local state.
 fn record_task_offsets(live: &mut SoftState, id: &str, request: &StreamsGroupHeartbeatRequest<'_>) {
     let session = live.members.entry(id.to_owned()).or_default();
     let read = |offsets: &[TaskOffset<'_>]| {

@@ -50,8 +50,9 @@ pub(super) fn handle_leave_heartbeat(
     Ok(Heartbeat { response, topics_to_create: Vec::new() })
 }
 
-/// Handles a static member's temporary leave. Its tasks are reserved until its session expires. Commits with the old
-/// member ID are fenced from now on, and the returning member owns the tasks as of epoch 0.
+/// Handles a static member that leaves temporarily. The member's tasks stay reserved until its session expires. From
+/// now on, offset commits with the old member ID are fenced. The assignment epoch of each task is reset to 0, so the
+/// returning member counts as having owned the tasks since epoch 0.
 fn leave_temporarily(group: &mut StreamsGroup, step: &mut StepContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let task_epochs = member.assigned.active.iter().map(|task| (task.clone(), 0)).collect();
@@ -93,7 +94,8 @@ pub(super) fn remove(
     step.bump_streams_epoch(group, head);
     if group.is_empty() {
         (live.shutdown_requested_by, live.initial_delay_end) = (None, None);
-        // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
+        // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
+        // the assignment interval.
         let record = records::target_epoch(&step.id, group.epoch(), 0);
         step.record(group, record);
     }

@@ -143,7 +143,8 @@ impl Member {
     }
 }
 
-/// Returns each task's assignment epoch. Records from Kafka before 4.4 have none, so the member epoch is used instead.
+/// Returns the epoch at which each task was assigned to the member. Records written by Kafka before 4.4 do not store
+/// these epochs, so the member epoch is used instead.
 fn task_epochs<'a>(listed: impl Iterator<Item = &'a TaskIds<'a>>, epoch: i32) -> BTreeMap<Task, i32> {
     let mut since = BTreeMap::new();
     for ids in listed {

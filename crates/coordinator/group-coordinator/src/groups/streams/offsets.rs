@@ -5,12 +5,13 @@ use crate::membership::unknown_member;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode};
 
-/// From this version on OffsetCommit carries member epochs.
+/// First OffsetCommit version that carries a member epoch.
 const MEMBER_EPOCH_MIN_VERSION: i16 = 9;
 
 impl StreamsGroup {
-    /// Validates an offset commit for the given topic-partitions. Non-members may commit only while the group is empty.
-    /// A member with a stale epoch may commit for tasks that it has owned throughout.
+    /// Validates an offset commit for the given topic-partitions. A client that is not a member may commit only while
+    /// the group is empty. A member with a stale epoch may commit only for tasks that it has owned continuously since
+    /// that epoch.
     ///
     /// # Errors
     ///

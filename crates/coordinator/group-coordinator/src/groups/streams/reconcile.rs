@@ -47,7 +47,8 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Returns whether the member still owns any of `tasks`. A member that reports nothing is assumed to own them all.
+    /// Returns whether the member still owns any of `tasks`. If the member's heartbeat did not report its owned tasks,
+    /// it is assumed to still own all of them.
     fn still_owns_any_of(&self, tasks: &Tasks) -> bool {
         !tasks.is_empty() && self.owned.is_none_or(|owned| owned.intersects(tasks))
     }
@@ -76,7 +77,8 @@ impl Reconciliation<'_> {
         }
         for role in Role::PASSIVE {
             for task in self.target.in_role(role) {
-                // The member already has the state, so only its role changes.
+                // If the member already holds the task in any role, it has the task's local state and can switch to the
+                // new role immediately.
                 if has.active.contains(task) || has.has_passive(task) {
                     next.assigned.in_role_mut(role).insert(task.clone());
                 } else if self.is_owned_by_other(task, role, process) {
@@ -116,7 +118,8 @@ impl Reconciliation<'_> {
 }
 
 impl Member {
-    /// Keeps standby and warmup tasks, except those that become active now.
+    /// Adds the standby and warmup tasks in `copies` to the member's assignment, except for those that are active tasks
+    /// in `assigned`.
     fn retain_passive_tasks(&mut self, copies: Tasks, assigned: &Tasks) {
         for role in Role::PASSIVE {
             let stay = copies.in_role(role).difference(&assigned.active).cloned();
@@ -124,7 +127,8 @@ impl Member {
         }
     }
 
-    /// Moves the member to `epoch`. Tasks that it already had in `before` keep their assignment epoch.
+    /// Moves the member to `epoch` and records the assignment epoch of each active task. A task that was already active
+    /// in `before` keeps its assignment epoch, and any other task gets `epoch`.
     fn date(&mut self, before: &Member, epoch: i32) {
         self.advance_to_epoch(epoch);
         let since = |task: &Task| before.task_epochs.get(task).filter(|_| before.assigned.active.contains(task));

@@ -31,7 +31,7 @@ pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
     Record::StreamsMember(member_key(group, id), None)
 }
 
-/// Returns the record for the group epoch and the metadata at its start.
+/// Returns the record that stores the group epoch and the group's metadata from the time when that epoch began.
 pub(super) fn epoch(group: &str, head: m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>) -> Record {
     Record::Streams(epoch_key(group), Some(head))
 }
@@ -138,7 +138,8 @@ impl ReplayableGroup for StreamsGroup {
                     *member = Member { metadata, epoch: LEAVE, previous_epoch: LEAVE, ..Member::default() };
                 }
             }
-            // The caller handles the group's tombstone. All other records belong to other group types.
+            // The caller handles the tombstone that deletes the whole group. Any other record that gets here belongs to
+            // another group type.
             _ => {}
         }
     }

@@ -16,7 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 /// Maximum changelog lag, in records, at which a state replica counts as caught up.
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
-/// First version in which clients understand the missing client tags status and send topology descriptions (KIP-1331).
+/// First StreamsGroupHeartbeat version in which clients can send topology descriptions (KIP-1331) and understand the
+/// status code for missing client tags.
 const DESCRIPTION_MIN_VERSION: i16 = 1;
 /// Time in ms that a member has to send the topology description before another member is asked.
 const DESCRIPTION_TIMEOUT_MS: i32 = 60_000;
@@ -27,8 +28,8 @@ const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
 const MISSING_CLIENT_TAGS: i8 = 6;
 
-/// A heartbeat response, and the application's missing internal topics. The topics are created with the member's
-/// principal, because the coordinator has no permissions of its own.
+/// A StreamsGroupHeartbeat response, together with the application's internal topics that do not exist yet. The topics
+/// are created under the member's principal, because the coordinator has no permissions of its own.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
     /// The response.
@@ -37,8 +38,8 @@ pub struct Heartbeat {
     pub topics_to_create: Vec<CreatableTopic<'static>>,
 }
 
-/// Builds the response with the member's epoch, its tasks if `send_assignment`, and any status that keeps the application from
-/// running.
+/// Builds the heartbeat response. It contains the member's epoch and a status for each condition that keeps the
+/// application from running. The member's tasks are included only if `send_assignment` is true.
 pub(super) fn build(
     group: &StreamsGroup,
     live: &mut SoftState,

@@ -53,7 +53,8 @@ impl SoftState {
             Some(session) => session,
             None => self.members.entry(id.to_owned()).or_default(),
         };
-        // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
+        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
+        // rechecks its deadlines and schedules the next timer.
         let is_set = session.heartbeat_deadline.replace(at).is_some_and(|known| known <= at);
         if !is_set {
             step.set_timer(at);
@@ -137,7 +138,8 @@ pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mu
     });
     if live.initial_delay_end.is_some_and(|at| at <= now.mono) {
         live.initial_delay_end = None;
-        // After a metadata change the tasks are unknown until the next heartbeat, which then assigns them.
+        // A metadata change discards the resolved topology, so the set of tasks is unknown. In that case, skip the
+        // assignment here: the next heartbeat resolves the topology and assigns the tasks.
         if !group.is_empty() && live.configured_topology.is_some() {
             target::update(group, live, &mut step);
         }

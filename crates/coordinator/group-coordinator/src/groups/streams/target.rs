@@ -5,8 +5,8 @@ use super::soft_state::Session;
 use super::{SoftState, StepContext, StreamsGroup, Tasks, records};
 use std::collections::BTreeMap;
 
-/// Returns whether `streams.assignment.interval.ms` has elapsed since the last target. A target without a timestamp, as
-/// in a previously empty group, is replaced immediately.
+/// Returns whether `streams.assignment.interval.ms` has elapsed since the target assignment was computed. Always true
+/// if the target has no timestamp, as in a group that was just empty.
 pub(super) fn is_time(group: &StreamsGroup, step: &StepContext<'_>) -> bool {
     let interval_ms = i64::from(step.config.assignment_interval_ms);
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms

@@ -22,7 +22,7 @@ pub enum Role {
 impl Role {
     /// All roles.
     pub const ALL: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
-    /// The roles that only consume a changelog.
+    /// The roles in which a member only replays the task's changelog and does not process its input.
     pub(super) const PASSIVE: [Role; 2] = [Role::Standby, Role::Warmup];
 }
 
@@ -62,7 +62,7 @@ impl Tasks {
         Role::ALL.iter().all(|role| self.in_role(*role).is_empty())
     }
 
-    /// Returns whether both sets contain some task in the same role.
+    /// Returns whether `self` and `other` have at least one task in common in the same role.
     pub(super) fn intersects(&self, other: &Tasks) -> bool {
         Role::ALL.iter().any(|role| !self.in_role(*role).is_disjoint(other.in_role(*role)))
     }

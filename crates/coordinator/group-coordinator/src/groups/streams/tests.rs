@@ -43,9 +43,10 @@ fn record_types_since(world: &Harness, mark: usize) -> String {
     world.log[mark..].iter().map(kind).collect::<Vec<_>>().join(" ")
 }
 
-/// Regression test, found by the simulator: the timer assigned no tasks, and the group stayed stable without them.
+/// Regression test for a bug found by the simulator: after a metadata change during the initial rebalance delay, the
+/// delay's timer computed an assignment with no tasks. The group then stayed stable without any tasks.
 #[test]
-fn leader_change_in_initial_delay_defers_to_next_heartbeat() {
+fn metadata_change_during_initial_delay_defers_assignment_to_next_heartbeat() {
     let source = ready().topics().by_name("text").unwrap().id();
     let mut world = Harness::with_image(Settings::default(), ready());
     world.streams(&join_heartbeat("a", "p")).unwrap();
@@ -54,10 +55,14 @@ fn leader_change_in_initial_delay_defers_to_next_heartbeat() {
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 1)), "2 [0:0,1;1:0,1] ");
 }
 
-/// Observed in Kafka: the first group epoch is 2, a waiting member has epoch 1, the coordinator creates internal
-/// topics, and a new group has a 3 s delay.
+/// Expects the behavior observed in Kafka:
+///
+/// - The first group epoch is 2.
+/// - A member that is waiting for its first assignment has epoch 1.
+/// - The coordinator creates the internal topics.
+/// - A new group delays its first assignment by 3 s.
 #[test]
-fn first_member_gets_tasks_after_delay_and_topic_creation() {
+fn first_member_gets_tasks_after_initial_delay_and_internal_topic_creation() {
     let mut world = Harness::with_image(Settings::default(), image(&[("text", 2)]));
     let (response, missing) = world.streams(&join_heartbeat("a", "p")).unwrap();
     let statuses =
@@ -92,14 +97,15 @@ fn first_member_gets_tasks_after_delay_and_topic_creation() {
         &ids,
     );
     let mark = world.log.len();
-    // Kafka makes the member wait for the assignment interval here.
+    // Thalweg assigns the tasks immediately here. Kafka differs: it makes the member wait for the assignment interval.
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 2)), "3 [0:0,1;1:0,1] ");
     assert_eq!(record_types_since(&world, mark), "epoch its-target target current");
     assert_eq!(group(&world).state(), State::Stable);
     assert_eq!(world.heartbeat_summary(&has("a", 3, "0:1,0;1:1,0")), "3 [-] ");
 }
 
-/// Observed in Kafka: status code 1 lists the source topics, and no topic is created.
+/// Expects the behavior observed in Kafka: the response has status code 1 (MISSING_SOURCE_TOPICS) and lists the missing
+/// topics, and no topic is created.
 #[test]
 fn missing_source_topic_is_reported() {
     let mut world = Harness::with_image(no_delay_settings(), image(&[]));
@@ -109,8 +115,8 @@ fn missing_source_topic_is_reported() {
     assert_eq!((response.member_epoch, missing.len()), (2, 0));
 }
 
-/// Observed in Kafka: the second member immediately gets the latest epoch with no tasks, and the first keeps its epoch
-/// until it has revoked.
+/// Expects the behavior observed in Kafka: the second member immediately gets the latest epoch but no tasks, and the
+/// first member keeps its old epoch until it has revoked the tasks that move.
 #[test]
 fn task_moves_only_after_revocation() {
     let mut world = Harness::with_image(no_delay_settings(), ready());
@@ -124,10 +130,10 @@ fn task_moves_only_after_revocation() {
     assert_eq!(group(&world).state(), State::Stable);
 }
 
-/// Observed in Kafka: nothing happens until the session expires, then the other member's next heartbeat returns all
-/// tasks.
+/// Expects the behavior observed in Kafka: a silent member keeps its tasks until its session expires. The remaining
+/// member then receives all tasks in its next heartbeat response.
 #[test]
-fn expired_members_tasks_are_reassigned() {
+fn tasks_are_reassigned_when_their_member_times_out() {
     let mut world = Harness::with_image(no_delay_settings(), ready());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     world.advance_ms(20_000);
@@ -142,8 +148,8 @@ fn expired_members_tasks_are_reassigned() {
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("b", 3)), "UnknownMemberId");
 }
 
-/// Observed in Kafka: error 42 while the group has members. Kafka also rejects the change in an empty group, which then
-/// has to be deleted.
+/// As in Kafka, a topology change is rejected with INVALID_REQUEST (error 42) while the group has members. Thalweg
+/// accepts the change once the group is empty, whereas Kafka still rejects it and requires the group to be deleted.
 #[test]
 fn topology_change_is_rejected_while_group_has_members() {
     let mut world = Harness::with_image(no_delay_settings(), ready());
@@ -158,9 +164,10 @@ fn topology_change_is_rejected_while_group_has_members() {
     assert_eq!((response.member_epoch, missing), (4, vec![("sums".to_owned(), 2)]));
 }
 
-/// Matches Kafka's log, where the last member's leave also resets the target timestamp.
+/// The expected records match those in Kafka's log. When the last member leaves, Kafka also writes a record that resets
+/// the target assignment's timestamp.
 #[test]
-fn members_leave_and_empty_group_can_be_deleted() {
+fn group_can_be_deleted_after_its_last_member_leaves() {
     let mut world = Harness::with_image(no_delay_settings(), ready());
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     assert_eq!(world.delete("g"), ErrorCode::NonEmptyGroup);
@@ -181,8 +188,8 @@ fn wrong_member_epoch_is_fenced() {
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("a", 9)), "FencedMemberEpoch");
     world.heartbeat_summary(&plain_heartbeat("a", 2));
     world.heartbeat_summary(&has("a", 2, "0:0;1:0"));
-    // The response was lost. A retry with the previous epoch is accepted only if it reports no tasks beyond the
-    // assignment.
+    // Simulate a retry after a lost response. A heartbeat with the previous epoch is accepted only if all tasks that it
+    // reports are in the member's current assignment.
     assert_eq!(world.heartbeat_summary(&has("a", 2, "0:0;1:0")), "3 [-] ");
     assert_eq!(world.heartbeat_summary(&has("a", 2, "0:0,1;1:0")), "FencedMemberEpoch");
     assert_eq!(world.heartbeat_summary(&plain_heartbeat("nobody", 3)), "UnknownMemberId");
@@ -203,7 +210,7 @@ fn member_that_does_not_revoke_in_time_is_fenced() {
 }
 
 #[test]
-fn static_member_regains_its_tasks() {
+fn static_member_regains_its_tasks_after_temporary_leave() {
     let mut world = Harness::with_image(no_delay_settings(), ready());
     let fixed = |member: &str| m::StreamsGroupHeartbeatRequest {
         instance_id: Some("one".into()),
@@ -260,7 +267,8 @@ fn group_configs_override_broker_defaults() {
     let (response, _) = world.streams(&plain_heartbeat("a", 3)).unwrap();
     let standbys = response.standby_tasks.expect("the response should include the new standby tasks");
     assert_eq!((response.heartbeat_interval_ms, response.member_epoch), (7_000, 4));
-    // Only stateful tasks get standbys, and only in another process. Two standbys would need three processes.
+    // Only stateful tasks get standbys, and a standby must be in a different process from its active task. With two
+    // processes, a task therefore gets one standby; two would need three processes.
     assert_eq!((&*standbys[0].subtopology_id, &*standbys[0].partitions), ("1", &[1][..]));
 }
 
@@ -362,7 +370,7 @@ fn requests_for_another_group_type_are_rejected() {
 
 /// Regression test: a Kafka Streams application failed at startup if a streams group with its name had existed before.
 #[test]
-fn empty_streams_group_becomes_classic_and_keeps_offsets() {
+fn empty_streams_group_keeps_offsets_when_it_becomes_a_classic_group() {
     let mut world =
         Harness::with_image(no_delay_settings(), image(&[("t", 2), ("text", 2), ("by-word", 2), ("counts", 2)]));
     world.heartbeat_summary(&join_heartbeat("a", "p"));
@@ -377,7 +385,7 @@ fn empty_streams_group_becomes_classic_and_keeps_offsets() {
 }
 
 #[test]
-fn stale_epoch_can_commit_only_for_owned_tasks() {
+fn member_with_stale_epoch_can_commit_only_for_tasks_it_still_owns() {
     let mut world = Harness::with_image(no_delay_settings(), image(&[("t", 2)]));
     let reads_t = |member: &str, process: &str| {
         let mut request = join_heartbeat(member, process);
@@ -457,7 +465,8 @@ fn records_match_kafka_bytes_and_round_trip_through_group_state() {
     assert_eq!((count, known.is_empty()), (18, true));
 }
 
-/// Kafka's hashes for that group's topics: first without its internal topics, then with them.
+/// The expected values are the hashes that Kafka computed for the streams group in the test vectors: first without the
+/// group's internal topics, then with them.
 #[test]
 fn topology_metadata_hash_matches_kafka() {
     let mut image = MetadataImage::default();

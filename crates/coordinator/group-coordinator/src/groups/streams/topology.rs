@@ -12,16 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode};
 
-/// Maximum number of tasks in a group. Each takes a few hundred bytes, and an assignment visits all of them.
+/// Maximum number of tasks in a group. The limit bounds memory and CPU use: each task takes a few hundred bytes, and
+/// computing an assignment visits every task.
 pub(super) const TASKS_MAX: i64 = 100_000;
-/// Maximum number of topics in a topology, and of repartition topics among them. The time to compute partition counts
-/// is proportional to the product of the two.
+/// Maximum number of topics in a topology. The next constant limits how many of them may be repartition topics. Both
+/// are limited because the time to compute partition counts is proportional to their product.
 const TOPICS_MAX: usize = 10_000;
 const REPARTITION_TOPICS_MAX: usize = 1_000;
-/// Maximum number of topics listed by name in a message. The rest are only counted.
+/// Maximum number of topics listed by name in a message. For any further topics, the message gives only their number.
 const MAX_LISTED_TOPICS: usize = 3;
 
-/// The reason why members get no tasks.
+/// The reason why a topology cannot run yet, in which case no member is assigned any tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TopologyProblem {
     MissingSourceTopics(String),
@@ -74,7 +75,7 @@ fn internal<'a, 'b>(sub: &'a Subtopology<'b>) -> impl Iterator<Item = &'a TopicI
     sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics)
 }
 
-/// Returns all topics that determine the group's tasks.
+/// Returns all topics that the topology requires. Their partition counts determine the group's tasks.
 pub(super) fn required<'a>(topology: &'a StreamsGroupTopologyValue<'_>) -> BTreeSet<&'a str> {
     let topics_of = |topics_of: &'a Subtopology<'_>| {
         subtopology_inputs(topics_of)
@@ -147,7 +148,8 @@ pub(super) fn configure(
     })
 }
 
-/// Sets each repartition topic's partition count to the requested one, or else to that of its largest upstream topic.
+/// Determines the partition count of each repartition topic. If the topology does not specify a count, the topic gets
+/// as many partitions as its largest upstream topic.
 fn size_repartition_topics<'a>(
     topology: &'a StreamsGroupTopologyValue<'_>,
     counts: &mut BTreeMap<&'a str, i32>,
@@ -160,8 +162,8 @@ fn size_repartition_topics<'a>(
         if unknown.is_empty() {
             return Ok(());
         }
-        // For each unsized repartition topic: the largest upstream partition count, and whether all upstream counts are
-        // known.
+        // For each repartition topic whose partition count is still unknown: the largest partition count among its
+        // upstream topics, and whether the counts of all its upstream topics are known.
         let mut fed: BTreeMap<&str, (i32, bool)> = BTreeMap::new();
         for sub in &topology.subtopologies {
             let sizes = || subtopology_inputs(sub).map(|input| counts.get(input).copied());
@@ -178,15 +180,16 @@ fn size_repartition_topics<'a>(
                 format_names(unknown.into_iter())
             )));
         }
-        // Topics in a cycle take the partition count of the input from outside the cycle.
+        // If every remaining repartition topic still waits for an upstream count, the topics form a cycle. They then
+        // take the partition count of the input that feeds the cycle from outside.
         let is_loop = fed.values().all(|(_, is_settled)| !is_settled);
         fed.retain(|_, (_, is_settled)| *is_settled || is_loop);
         counts.extend(fed.into_iter().map(|(name, (largest, _))| (name, largest)));
     }
 }
 
-/// Enforces co-partitioning of joined topics. Repartition topics without a fixed partition count adopt that of the
-/// others.
+/// Ensures that topics that are joined with each other have the same partition count. A repartition topic without a
+/// fixed partition count adopts the count of the topics that it is joined with.
 fn enforce_copartitioning<'a>(
     topology: &'a StreamsGroupTopologyValue<'_>,
     counts: &mut BTreeMap<&'a str, i32>,
@@ -249,7 +252,8 @@ fn internal_topics<'a, 'b>(
     for sub in &topology.subtopologies {
         let tasks = subtopologies.get(&*sub.subtopology_id).map_or(0, |sub| sub.tasks);
         for topic in internal(sub) {
-            // A source topic can also serve as a changelog, in which case Kafka Streams restores from it.
+            // Use the topic's known partition count if there is one, because a source topic can also serve as a
+            // changelog that Kafka Streams restores from. Any other changelog gets one partition per task.
             let count = counts.get(&*topic.name).copied().unwrap_or(tasks);
             all.insert(&*topic.name, (topic, count));
         }

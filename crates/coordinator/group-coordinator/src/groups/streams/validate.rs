@@ -21,7 +21,7 @@ use types::{ApiError, ErrorCode};
 pub(super) struct ValidatedHeartbeat {
     /// The ID of the static member being replaced, if any.
     pub(super) replaced_id: Option<String>,
-    /// The member's topology, if the group adopts it.
+    /// The topology that the member sent, if it is to become the group's topology.
     pub(super) topology: Option<StreamsGroupTopologyValue<'static>>,
     /// The group's topology, resolved against the existing topics.
     pub(super) configured_topology: Arc<ConfiguredTopology>,
@@ -174,7 +174,8 @@ pub(super) fn validate_membership(
     let configured_topology = match (&topology, &group.topology) {
         (Some(new), _) => Arc::new(topology::configure(new, image)?),
         (None, Some(known)) => live.configured_topology(known, image)?,
-        // Only a corrupt log has members without a topology. They rejoin and send one.
+        // A group has members but no topology only if its log is corrupt. UNKNOWN_MEMBER_ID makes the member rejoin and
+        // send its topology.
         (None, None) => return Err(unknown_member(id, member_id)),
     };
     if let Some(owned) = &owned {
@@ -183,8 +184,8 @@ pub(super) fn validate_membership(
     Ok(ValidatedHeartbeat { replaced_id, topology, configured_topology, topology_epoch })
 }
 
-/// Returns the member's topology if the group should adopt it, because the group has no topology or no members running
-/// the old one.
+/// Returns the member's topology if it should become the group's topology. That is the case if the group has no
+/// topology yet, or has no members that still run the old topology.
 ///
 /// # Errors
 ///
@@ -237,10 +238,11 @@ pub(super) fn not_found_error(found: Option<&Group>, id: &str) -> ApiError {
     ApiError::new(ErrorCode::GroupIdNotFound, reason)
 }
 
-/// Returns the temporarily absent member that a joining static member replaces, if any.
+/// Validates the join of a static member. Returns the ID of the member that it replaces, if a member with the same
+/// instance ID has left temporarily.
 fn validate_static_join(group: &StreamsGroup, member_id: &str, instance: &str) -> Result<Option<String>, ApiError> {
     let Some((known, member)) = group.static_member(instance) else { return Ok(None) };
-    // The response to the member's first heartbeat was lost.
+    // The same member is joining again because the response to its first heartbeat was lost, so it replaces no one.
     if known == member_id {
         return Ok(None);
     }

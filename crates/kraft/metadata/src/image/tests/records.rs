@@ -33,7 +33,8 @@ use types::Uuid;
 
 type Record = MetadataRecord<'static>;
 
-/// Returns a history that includes every record type. Each record changes the state built by the earlier ones.
+/// Returns a sequence of records that includes every record type. Each record changes the image built from the
+/// preceding records.
 fn all_record_types() -> Vec<Record> {
     [cluster(), topics(), client_and_security_records(), removal_records()].concat()
 }
@@ -223,7 +224,7 @@ fn snapshot_round_trip(image: &MetadataImage) -> MetadataImage {
 fn every_record_type_survives_a_snapshot() {
     let history = all_record_types();
     let named: BTreeSet<i16> = history.iter().map(MetadataRecord::id).collect();
-    // Kafka has no record types 6, 13 and 16 either.
+    // IDs 6, 13 and 16 are skipped because Kafka defines no record types with those IDs.
     let all: BTreeSet<i16> = (0..30).filter(|id| ![6, 13, 16].contains(id)).collect();
     assert_eq!(named, all);
     let mut before = MetadataImage::default();
@@ -265,7 +266,7 @@ fn fuzz_regression_topic_names_and_ids_stay_one_to_one() {
 }
 
 #[test]
-fn fuzz_regression_epochs_saturate_at_max() {
+fn fuzz_regression_leader_and_partition_epochs_saturate_at_i32_max() {
     let MetadataRecord::Partition(record) = partition(9, 0) else { panic!("expected a partition record") };
     let record = PartitionRecord { leader_epoch: i32::MAX, partition_epoch: i32::MAX, ..record };
     let change = PartitionChangeRecord { topic_id: Uuid(9), leader: 1, ..PartitionChangeRecord::default() };

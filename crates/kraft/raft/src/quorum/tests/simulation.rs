@@ -32,7 +32,8 @@ struct Node {
     synced_batches: usize,
     /// The snapshots, each with the number of batches that it covers.
     snapshots: BTreeMap<SnapshotId, usize>,
-    /// The number of batches that exist only in snapshots. They stay in `log` for comparison.
+    /// The number of batches deleted from the log after a snapshot. The simulation keeps them in `log` so that it can
+    /// compare the logs of different nodes.
     trimmed_batches: usize,
     /// The content of `quorum-state`.
     state: ElectionState,
@@ -409,7 +410,8 @@ impl Simulation {
             self.schedule(down, Event::Restart { node: any });
         }
         if self.random_chance(self.fault_probabilities.network_partition) {
-            // Block a third of all connections, each in one direction, because real partitions are not clean either.
+            // Block a random third of the connections, each in one direction only, because real network partitions are
+            // often partial and asymmetric.
             for from in &ids {
                 for to in &ids {
                     if from != to && self.rng.below(3) == 0 {

@@ -1,4 +1,5 @@
-//! Array compatibility. An array has one schema for all items, or one for each leading item and another for the rest.
+//! Compatibility of JSON Schema arrays. An array schema has either one schema for all items, or one schema per leading
+//! item and another for all remaining items.
 
 use super::limits::{ARRAY_LOWER_LIMITS, ARRAY_UPPER_LIMITS};
 use super::{Check, Shape, Subschema, child_path};

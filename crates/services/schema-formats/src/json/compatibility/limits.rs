@@ -1,4 +1,5 @@
-//! Compatibility of limits on numbers, strings and sizes. A new or tighter limit rejects old values.
+//! Compatibility of limits on numbers, strings and sizes. Adding or tightening a limit is incompatible, because it
+//! rejects values that the old schema allowed.
 
 use super::{Check, child_path};
 use serde_json::{Map, Value as Json};
@@ -43,7 +44,8 @@ impl Check<'_> {
         let at = child_path(path, "multipleOf");
         match (factor(new), factor(old)) {
             (Some(_), None) => self.add("MULTIPLE_OF_ADDED", &at, "has a new multipleOf"),
-            // `multipleOf: 0` is invalid JSON Schema but occurs in practice, so equal values must not be divided.
+            // Skip the divisibility check when `multipleOf` is unchanged. `multipleOf: 0` is invalid JSON Schema but
+            // occurs in practice, and it would fail the check against itself.
             (Some(new), Some(old)) if new != old && old % new != 0.0 => {
                 let reason = if new % old == 0.0 { "MULTIPLE_OF_EXPANDED" } else { "MULTIPLE_OF_CHANGED" };
                 self.add(reason, &at, "has a different multipleOf");
@@ -76,7 +78,8 @@ fn number(object: &Object, keyword: &str) -> Option<f64> {
         _ => keyword,
     };
     match object.get(keyword) {
-        // Draft 4: this keyword is a flag, and the limit is in `minimum` or `maximum`.
+        // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans, and the limit itself is in `minimum` or
+        // `maximum`.
         Some(Json::Bool(true)) => object.get(limit).and_then(Json::as_f64),
         value => value.and_then(Json::as_f64),
     }
@@ -86,9 +89,10 @@ fn number(object: &Object, keyword: &str) -> Option<f64> {
 mod tests {
     use crate::{ReaderWriterLabels, Schema, SchemaType};
 
-    /// Regression test: a schema with such a limit could not be registered again with a different description.
+    /// Regression test: a schema with a `multipleOf` of 0 or 0.1 was reported as incompatible with itself, so it could
+    /// not be registered again with only a changed description.
     #[test]
-    fn schema_with_multiple_of_is_compatible_with_itself() {
+    fn schema_with_zero_or_fractional_multiple_of_is_compatible_with_itself() {
         for text in [r#"{"type":"integer","multipleOf":0}"#, r#"{"type":"number","multipleOf":0.1}"#] {
             let schema = Schema::parse(SchemaType::Json, text, &[]).expect("the schema should parse");
             assert_eq!(

@@ -104,7 +104,8 @@ impl<'a> Check<'a> {
         for name in names.iter().filter_map(Json::as_str) {
             let property = keyword_object(new, "properties").and_then(|properties| properties.get(name));
             let was_named = keyword_object(old, "properties").is_some_and(|properties| properties.contains_key(name));
-            // A required property that is also new is reported as an added property.
+            // A required property that the old schema did not declare is already reported by the check for added
+            // properties.
             let is_reported = property.is_some() && !was_named;
             if !is_required(old, name) && !is_reported && !property.is_some_and(has_default) {
                 self.add(

@@ -69,7 +69,8 @@ pub(super) fn write(
         (SchemaType::Avro, _, Type::Decimal(..)) => crate::cast::to_decimal(value).map(|one| one.to_string().into()),
         (SchemaType::Protobuf, _, Type::Decimal(precision, scale)) => decimal_message(value, *precision, *scale),
         (SchemaType::Protobuf, _, Type::Date | Type::Time | Type::Timestamp) => time_message(value, field),
-        // A STRING column can read any scalar, so convert it back when writing.
+        // A column declared as STRING can be backed by a boolean or numeric schema field. When writing, parse the text
+        // back into the field's type.
         (_, Value::Text(text), Type::Boolean | Type::Int | Type::BigInt | Type::Double) => {
             crate::cast::read(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
         }
@@ -107,7 +108,8 @@ fn decimal(bytes: &[u8], scale: i64) -> Option<Value> {
     }))
 }
 
-/// Builds a Protobuf decimal message. It carries its own scale, so digits beyond the field's declared scale are kept.
+/// Builds a Protobuf decimal message. Each message includes its own scale, so fractional digits beyond the field's
+/// declared scale are kept.
 fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
     let number = crate::cast::to_decimal(value)?;
     let number = number.with_scale(scale.max(number.scale), Rounding::Down)?;

@@ -1,4 +1,4 @@
-//! Maps an Avro schema to a shape.
+//! Converts an Avro schema to a `SchemaShape`, which describes its structure in SQL types.
 
 use super::{Field, SchemaShape, Traversal, decimal, numeric_attribute};
 use crate::types::Type;

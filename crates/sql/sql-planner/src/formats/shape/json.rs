@@ -1,4 +1,5 @@
-//! Maps a JSON Schema to a shape, honoring the type and field order hints that Kafka Connect adds.
+//! Converts a JSON Schema to a `SchemaShape`, which describes its structure in SQL types. Honors the type and field
+//! order hints that Kafka Connect adds.
 
 use super::{Field, SchemaShape, Traversal, decimal, numeric_attribute};
 use crate::types::Type;

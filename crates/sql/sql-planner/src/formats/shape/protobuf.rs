@@ -1,10 +1,12 @@
-//! Maps a Protobuf message to a shape. Decimals, dates and times use the same message types as Kafka Connect.
+//! Converts a Protobuf message type to a `SchemaShape`, which describes its structure in SQL types. Decimals, dates and
+//! times use the same message types as Kafka Connect.
 
 use super::{Field, SchemaShape, Traversal, decimal};
 use crate::types::Type;
 use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 
-/// Scale of a decimal field that declares none. Each value carries its own scale and is rounded to this one.
+/// The SQL scale for a Protobuf decimal field that does not declare one. Each encoded value carries its own scale and
+/// is rounded to this scale when read.
 const DEFAULT_SCALE: u32 = 9;
 
 pub(super) fn record(message: &MessageDescriptor, walk: &mut Traversal) -> SchemaShape {

@@ -5,7 +5,7 @@ use crate::planner::relation::{Subquery, SubqueryLookup};
 use crate::value::{Row, Value};
 
 impl Builder<'_> {
-    /// Returns the outer rows under their original keys, with the subquery's result as an additional column.
+    /// Returns the rows of the outer query under their original keys, with the subquery's result appended as a column.
     pub(super) fn build_subquery(&mut self, subquery: &Subquery) -> StreamOrTable {
         let (table, outer) =
             self.build_join_sides(|builder| (builder.inner(subquery), builder.build_relation(&subquery.outer)));
@@ -37,7 +37,8 @@ impl Builder<'_> {
     }
 }
 
-/// Appends `column` to each row. `width` is the number of preceding columns; a row with no used columns arrives empty.
+/// Looks up each outer row in `table` and appends the value that `column` computes from the match. Each row is first
+/// padded to `width` columns, because a row arrives empty if the query uses none of its columns.
 fn append_lookup_column(
     outer: StreamOrTable,
     table: &Rows,

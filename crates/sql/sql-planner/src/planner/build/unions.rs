@@ -89,8 +89,8 @@ fn merge_streams(all: impl Iterator<Item = Events>) -> Events {
     all.reduce(|all, events| all.merge(&events)).expect("a union should have at least one query")
 }
 
-/// Gives each stream record a unique key, so that it becomes an immutable row in a union with tables. The keys are
-/// valid only until the process exits.
+/// Gives each stream record a unique key, so that a union with tables can treat the record as a table row that is never
+/// updated. The keys come from an in-memory counter, so they are not stable across restarts.
 fn assign_unique_keys(number: [u8; 2], events: &Events) -> Events {
     let count = AtomicU64::new(0);
     events.map(move |_, row| {
@@ -116,7 +116,8 @@ fn row_to_json(row: &Row, types: &[Type]) -> String {
     text + "]"
 }
 
-/// Returns an aggregator that counts equal rows. Its state is the count followed by the columns.
+/// Returns an aggregator that counts equal rows by adding `step` for each one. The aggregate state is the count
+/// followed by the row's columns.
 fn count_aggregator(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync + 'static {
     move |_, row, state| Row([Value::BigInt(count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
 }
@@ -125,8 +126,8 @@ fn count(state: &Row) -> i64 {
     state.0[0].as_i64().expect("the first state column should be the count")
 }
 
-/// Forwards only the first record of each key. An aggregate cannot be used, because its cache may skip the first
-/// result.
+/// A processor that forwards only the first record of each key. An aggregation cannot do this job, because its record
+/// cache may replace the first result with a later one before forwarding it.
 struct FirstPerKey {
     seen: KeyValueStore<Key, Row>,
 }

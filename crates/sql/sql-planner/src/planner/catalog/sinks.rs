@@ -15,7 +15,7 @@ use crate::source::{DeclaredColumn, Source, Subject, WithOptions};
 use std::sync::Arc;
 
 impl Catalog {
-    /// Plans a persistent query, rejecting clauses that need a finite result.
+    /// Plans a persistent query. Rejects clauses that need a finite result, because a persistent query never ends.
     fn plan_persistent(&self, select: &Select) -> Result<Plan> {
         if select.limit.is_some() || !select.order_by.is_empty() {
             return error_at(

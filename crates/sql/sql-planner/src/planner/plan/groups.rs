@@ -30,8 +30,8 @@ impl Plan {
         }
     }
 
-    /// Returns a fingerprint of everything that determines the meaning of the stored rows. Comparable only with other
-    /// plans in this process.
+    /// Returns a fingerprint of the parts of the plan that determine what its state stores contain: the input relation,
+    /// grouping expressions, aggregates and window. Compare it only with fingerprints computed in the same process.
     pub(crate) fn state_fingerprint(&self) -> String {
         let group = self.group.as_ref().map(|group| (&group.group_exprs, &group.aggregates, &group.window));
         format!("{:?} {group:?}", self.relation)
@@ -57,7 +57,8 @@ struct GroupCompiler<'a> {
 }
 
 impl GroupCompiler<'_> {
-    /// Returns the number of key and window columns. They precede the aggregates, which are numbered as they are found.
+    /// Returns the index of the first aggregate column in a grouped row. The grouping columns and the two window bounds
+    /// come before it; aggregates follow in the order in which they are compiled.
     fn first_aggregate_index(&self) -> usize {
         self.group_exprs.len() + 2
     }
@@ -86,8 +87,8 @@ impl GroupCompiler<'_> {
 }
 
 impl GroupCompiler<'_> {
-    /// Adds a condition that excludes empty groups. A group whose rows have all moved stays in the table but must not
-    /// appear in query results.
+    /// Adds `COUNT(*) > 0` to the `HAVING` condition. When all rows of a group have moved to other groups, the empty
+    /// group stays in the table, but it must not appear in query results.
     fn exclude_empty_groups(&mut self, at: usize, having: Option<Expr>) -> Result<Expr> {
         let count = AggregateCall::new(at, aggregates::COUNT, Vec::new(), |_| None)?;
         let count = self.add(count);
@@ -124,7 +125,8 @@ impl CallResolver for GroupCompiler<'_> {
                 );
             }
         }
-        // A literal that is grouped by resolves to the key column, like any other grouping expression.
+        // If the expression appears in `GROUP BY`, resolve it to the corresponding key column. This applies to literals
+        // too.
         if let Ok(found) = compiler.compile(written) {
             if let Some(at) = self.group_exprs.iter().position(|by| *by == found) {
                 return Ok(Some(Expr::column(at, found.ty)));
@@ -199,7 +201,8 @@ fn is_keyed_by(relation: &Relation, by: &[Expr]) -> bool {
         && relation.keys.iter().zip(by).all(is_key)
 }
 
-/// Returns the layout of the group key: the input's key format if that can represent it, otherwise JSON.
+/// Returns the serialization layout of the `GROUP BY` key. Uses the input's key format if that format can represent the
+/// grouping columns, and JSON otherwise.
 fn group_key_layout(at: usize, format: Format, by: &[Expr]) -> Result<Layout> {
     let columns = by.iter().enumerate().map(|(at, one)| (format!("K{at}"), one.ty.clone())).collect();
     let mut key = Layout::for_keys(format, columns);

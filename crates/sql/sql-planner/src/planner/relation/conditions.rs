@@ -13,11 +13,12 @@ pub(super) struct JoinConditions<'a> {
     left: &'a [Column],
     right: &'a [Column],
     all_columns: Vec<Column>,
-    /// The equi-join pairs, by which rows are matched. Each expression is over its own side's row.
+    /// The pairs of expressions that the `ON` clause compares with `=`. Each pair has one expression over the left row
+    /// and one over the right row.
     pub(super) equi_pairs: Vec<[Expr; 2]>,
-    /// The remaining conditions, over the combined row.
+    /// The `ON` conditions that are not in `equi_pairs`. They are evaluated against the joined row.
     pub(super) residual: Vec<Expr>,
-    /// The reason why the first remaining condition is not an equi-join pair.
+    /// The error that explains why the first condition in `residual` cannot be used as an equi-join pair.
     non_equi_reason: Option<SqlError>,
 }
 
@@ -107,8 +108,8 @@ impl<'a> JoinConditions<'a> {
         }
     }
 
-    /// Keeps one pair for each key column of the right-hand table, for the lookup, and turns the other pairs into
-    /// ordinary conditions. Does nothing if the pairs do not cover the whole key.
+    /// Reduces `equi_pairs` to one pair for each key column of the right-hand table, so that the pairs form the lookup
+    /// key. All other pairs move to `residual`. Does nothing if the pairs do not cover the whole key.
     pub(super) fn match_key_columns(&mut self, keys: &[Vec<Expr>]) {
         let key_index = |[_, right]: &[Expr; 2]| keys.iter().position(|equal| equal.contains(right));
         let (mut found, mut more) = (vec![None; keys.len()], Vec::new());

@@ -36,7 +36,8 @@ impl Relation {
         let (mut keys, mut key, mut window): (Vec<Vec<Expr>>, Layout, _) =
             (first.keys.iter().map(shows).collect(), first.result_key().clone(), first.windowing());
         if plans.len() > 1 {
-            // The keys of different queries may have different meanings.
+            // A union of several queries has no key columns, because the key can mean something different in each
+            // query.
             keys.clear();
             key.columns.clear();
             window = None;
@@ -68,7 +69,8 @@ impl Relation {
         Ok(if is_table { relation.with_synthetic_key() } else { relation })
     }
 
-    /// Adds the column `ROWKEY` as the key, since a table's topic needs one and no other column is unique.
+    /// Appends a synthetic `ROWKEY` column and makes it the key. A table's topic needs a key, and no existing column is
+    /// unique.
     fn with_synthetic_key(mut self) -> Relation {
         let names = std::iter::once("ROWKEY".to_owned()).chain((1..).map(|number| format!("ROWKEY_{number}")));
         let mut free = names.filter(|name| self.columns.iter().all(|column| column.name != *name));
@@ -79,8 +81,8 @@ impl Relation {
         self
     }
 
-    /// Returns whether the relation contains a union of a stream and a table. Each stream record would then need a
-    /// unique key, and no such key is stable across restarts.
+    /// Returns whether the relation contains a union of a stream and a table. Such a union must generate a unique key
+    /// for each stream record, and the generated keys are not stable across restarts.
     pub(crate) fn has_stream_table_union(&self) -> bool {
         let is_mixed = |plans: &[Plan]| plans.iter().any(|plan| plan.is_table() != self.is_table);
         matches!(&self.node, Node::Queries(plans) if is_mixed(plans))

@@ -16,8 +16,8 @@ use crate::planner::build::Key;
 use crate::types::Type;
 use crate::value::Value;
 
-/// Maximum number of subqueries. Each one wraps the relation of the previous ones and costs a state store and a
-/// repartition topic.
+/// Maximum number of subqueries in one continuous `SELECT`. Each subquery adds a level of nesting to the plan, a state
+/// store and a repartition topic.
 const MAX_SUBQUERIES: usize = 20;
 
 #[derive(Debug)]
@@ -36,8 +36,8 @@ pub(crate) enum SubqueryLookup {
         /// The value to look up, over the outer row.
         value: Expr,
         key: Layout,
-        /// The expression to deduplicate by, over the inner row. `None` if the subquery selects a table's key, in which
-        /// case that table is looked up directly.
+        /// The expression by which the subquery's rows are deduplicated. `None` if the subquery selects a table's key,
+        /// in which case that table is looked up directly.
         distinct: Option<Expr>,
     },
     /// A scalar subquery: the new column is the value of the only row, or `default` while there is none.
@@ -62,7 +62,8 @@ impl Relation {
                         format!("a continuous SELECT can have at most {MAX_SUBQUERIES} subqueries; {fix}"),
                     );
                 }
-                // The column belongs to no source, so it cannot clash with a source column.
+                // The subquery's result column is referenced with an empty table name, so it cannot clash with a source
+                // column.
                 let name = format!("subquery {count}");
                 let column = Written::Column { table: Some(String::new()), name: name.clone() };
                 let written = Expression { pos: found.pos, kind: std::mem::replace(&mut found.kind, column) };
@@ -92,7 +93,8 @@ impl Relation {
 }
 
 impl Subquery {
-    /// Marks the used columns. `needed` covers the outer columns and the new one.
+    /// Marks the columns that must be decoded. `needed` has one flag for each column of the outer query, followed by
+    /// one for the subquery's result column.
     pub(super) fn mark_used_columns(&mut self, needed: &[bool]) {
         let mut needed = needed[..self.outer.columns.len()].to_vec();
         if let SubqueryLookup::Contains { value, .. } = &self.lookup {

@@ -31,13 +31,15 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
     std::fs::remove_dir_all(path)
 }
 
-/// Opens the file if it is larger than one step. A file that is not writable is removed in one piece.
+/// Opens the file for incremental truncation if it is larger than `STEP_BYTES`. Returns `None` if the file is smaller
+/// or not writable, in which case it is removed all at once.
 fn open_if_large(path: &Path) -> Option<File> {
     let allocated = std::fs::symlink_metadata(path).ok().filter(|file| file.is_file())?.blocks() * 512;
     if allocated > STEP_BYTES { OpenOptions::new().write(true).open(path).ok() } else { None }
 }
 
-/// Frees the blocks of an unlinked file step by step, unless it has another hard link, such as a backup.
+/// Frees the blocks of an unlinked file by truncating it in small steps. Does nothing if the file still has another
+/// hard link, for example from a backup.
 fn free_blocks(file: &File) -> io::Result<()> {
     let left = file.metadata()?;
     if left.nlink() > 0 {
@@ -64,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn hard_linked_file_is_not_truncated() {
+    fn removal_does_not_truncate_file_with_another_hard_link() {
         let dir = TempDir::new("links");
         let (segments, backup) = (dir.join("topic-0"), dir.join("backup"));
         let bytes = vec![7; 2 * STEP_BYTES as usize];
@@ -77,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_path_returns_not_found() {
+    fn removing_missing_path_returns_not_found() {
         let dir = TempDir::new("missing");
         for removed in [remove_file(&dir.join("no")), remove_dir_all(&dir.join("no"))] {
             assert_eq!(removed.unwrap_err().kind(), std::io::ErrorKind::NotFound);

@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use test_util::TempDir;
 
 #[test]
-fn evicted_range_is_detected_and_read_back() {
+fn read_ahead_reloads_range_evicted_from_page_cache() {
     let dir = TempDir::new("cold");
     assert!(RealDisk::new().open(&dir.join("f"), OpenMode::Existing).is_err(), "a missing file should not be created");
     let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
@@ -15,8 +15,9 @@ fn evicted_range_is_detected_and_read_back() {
     file.sync_data().unwrap();
     let fd = file.fd().unwrap();
     rustix::fs::fadvise(fd.as_fd(), 0, None, Advice::DontNeed).unwrap();
-    // An in-memory file system evicts nothing, and one without support always reports data as cached. In those cases
-    // only the second half of the test is meaningful.
+    // Eviction cannot be observed everywhere: an in-memory file system evicts nothing, and a file system that does not
+    // support cache probes always reports data as cached. On those file systems, only the second half of this test is
+    // meaningful.
     let was_cold = !file.is_in_memory(0, bytes.len());
     file.read_ahead(0, bytes.len()).unwrap();
     assert!(file.is_in_memory(0, bytes.len()));
@@ -26,14 +27,15 @@ fn evicted_range_is_detected_and_read_back() {
 }
 
 #[test]
-fn drop_behind_evicts_ranges_that_end_within_a_folio() {
+fn evicting_consecutive_ranges_also_drops_folios_that_span_two_ranges() {
     const RANGE_BYTES: usize = 1_000_000;
     let dir = TempDir::new("folios");
     let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
     file.write_all_at(&[&vec![7; 8 * RANGE_BYTES]], 0).unwrap();
     file.sync_data().unwrap();
     file.evict_from_cache(0, 8 * RANGE_BYTES);
-    // An in-memory file system evicts nothing.
+    // Check whether the data stayed cached. An in-memory file system never evicts pages, which changes the expected
+    // result.
     let stays = file.is_in_memory(0, 8 * RANGE_BYTES);
     let starts = || (0..8).map(|range| (range * RANGE_BYTES) as u64);
     starts().for_each(|start| file.read_ahead(start, RANGE_BYTES).unwrap());

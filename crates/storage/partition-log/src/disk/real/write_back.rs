@@ -12,8 +12,8 @@ pub(super) const WRITE: libc::c_uint = libc::SYNC_FILE_RANGE_WRITE;
 pub(super) const WRITE_AND_WAIT: libc::c_uint =
     libc::SYNC_FILE_RANGE_WAIT_BEFORE | WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
 
-/// Implements [`crate::DiskFile::write_back`]. If a sandbox blocks the system call, the following sync writes
-/// everything.
+/// Implements [`crate::DiskFile::write_back`]. If a sandbox blocks the system call, nothing is written here, and the
+/// next sync writes all dirty pages instead.
 pub(super) fn write_back(file: &File, position: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
     let (position, len) = (position.try_into().map_err(io::Error::other)?, len.try_into().map_err(io::Error::other)?);
     // SAFETY: the call takes no pointers, and the descriptor is open for as long as `file` is borrowed.

@@ -202,7 +202,7 @@ impl DiskWrapper for OpenFailingDisk {
 }
 
 #[test]
-fn composed_methods_use_overridden_open() {
+fn open_segment_read_and_replace_use_wrappers_open_override() {
     let (mem, path) = (FaultyMemDisk::new(1), Path::new("/f"));
     mem.replace_atomically(path, b"bytes").unwrap();
     assert_eq!(mem.read(path).unwrap().as_deref(), Some(&b"bytes"[..]), "negative control");

@@ -31,9 +31,10 @@ fn buffered_batches_take_one_write_and_are_durable_after_commit() {
     assert_eq!(read_all(&mut log, Offset::ZERO), (0..10).collect::<Vec<_>>());
 }
 
-/// A producer with `acks=1` is acknowledged after its append, so from then on its record must survive a process crash.
+/// A producer with `acks=1` is acknowledged as soon as its unbuffered append returns. All earlier buffered batches must
+/// be written by then, so that the record survives a process crash.
 #[test]
-fn read_or_unbuffered_append_writes_buffer() {
+fn buffered_batches_are_written_on_read_unbuffered_append_roll_or_flush() {
     let uses: [fn(&mut Log); 4] = [
         assert_values_match_offsets,
         |log| _ = append(log, 1, 4),
@@ -51,9 +52,10 @@ fn read_or_unbuffered_append_writes_buffer() {
     }
 }
 
-/// The disk recovers after the failed write, so a retry would hide the failure.
+/// The disk works again after the failed write. The log must not retry the write, because a successful retry would hide
+/// the failure.
 #[test]
-fn buffer_write_failure_during_read_fails_next_commit() {
+fn commit_fails_after_a_read_failed_to_write_buffered_batches() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     buffer(&mut log, 5);
@@ -89,7 +91,7 @@ impl DiskFileWrapper for WriteBackSpyFile {
 }
 
 #[test]
-fn low_priority_commit_writes_back_in_slices_and_fails_if_any_does() {
+fn only_low_priority_commit_writes_data_back_in_slices() {
     let run = |is_low_priority, fails_at| {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
@@ -116,7 +118,8 @@ fn low_priority_commit_writes_back_in_slices_and_fails_if_any_does() {
     assert!(!run(true, Some(256 << 10)).0);
 }
 
-/// Regression test: the sync wrote those bytes in one piece, which delayed other syncs.
+/// Regression test: bytes appended after `prepare_sync` were left for the final sync, which wrote them all at once and
+/// delayed other syncs.
 #[test]
 fn bytes_appended_after_prepare_sync_are_also_written_back_in_slices() {
     let disk = FaultyMemDisk::new(1);

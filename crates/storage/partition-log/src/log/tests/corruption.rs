@@ -83,7 +83,8 @@ fn read_from(log: &mut Log, from: Offset) -> Option<Vec<i64>> {
     Some(values)
 }
 
-/// Counts of corruptions that were reported on open, found by readers, truncated, or harmless.
+/// Counts the outcomes of the injected corruptions: reported when the log was opened, detected by a read, truncated by
+/// recovery, or harmless.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct CorruptionCounts {
     reported_on_open: u32,
@@ -123,9 +124,10 @@ impl CorruptionCounts {
     }
 }
 
-/// Returns whether `at` is a batch boundary in a segment other than the last. A segment truncated there looks intact;
-/// only a scan of all segments, as in `storage verify`, notices the missing offsets. The end of the last segment is
-/// known.
+/// Returns whether truncating the file at byte `at` goes undetected when the log is opened. This is the case at a batch
+/// boundary in any segment but the last: the segment still looks intact, and only a scan of all segments, such as
+/// `storage verify`, notices the missing offsets. Truncation of the last segment is detected because the log end offset
+/// is known.
 fn is_undetectable_truncation(name: &str, bytes: &[u8], at: usize) -> bool {
     let mut end = 0;
     while name.ends_with(".log") && end < at {
@@ -143,7 +145,8 @@ fn is_detectable(name: &str, bytes: &[u8], at: usize) -> bool {
     loop {
         let len = 12 + u32::from_be_bytes(bytes[batch + 8..batch + 12].try_into().unwrap()) as usize;
         if at < batch + len {
-            // The last batch's offset delta is trusted on open; its contents are checked only when it is read.
+            // Corruption of the last offset delta in the log's final batch is undetectable here. Opening the log uses
+            // that field without verifying the batch's CRC, which is checked only on read.
             let is_last = name.starts_with(LAST_SEGMENT) && batch + len == bytes.len();
             let at = at - batch;
             return !((0..8).contains(&at) || (12..16).contains(&at) || is_last && (23..27).contains(&at));

@@ -57,7 +57,7 @@ fn recovery_interrupted_at_any_operation_completes_on_next_start() {
             append(&mut log, 3, 90);
         }
         assert!(log.segment_count() > 3);
-        // The segments' directory entries reach the disk before their data.
+        // Sync only the directory, so that the segment files survive the crash but their contents may not.
         disk.sync_dir(Path::new(DIR)).unwrap();
         let first = disk.crash();
         first.fail_after(Some(operations));
@@ -73,7 +73,7 @@ fn recovery_interrupted_at_any_operation_completes_on_next_start() {
 }
 
 #[test]
-fn slice_stays_readable_across_roll_and_retention() {
+fn returned_file_range_stays_readable_after_roll_and_retention() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..10 {
@@ -98,7 +98,7 @@ fn slice_stays_readable_across_roll_and_retention() {
 }
 
 #[test]
-fn reader_never_sees_records_above_its_bound() {
+fn returned_file_range_excludes_records_appended_after_the_read() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..5 {
@@ -114,7 +114,7 @@ fn reader_never_sees_records_above_its_bound() {
 }
 
 #[test]
-fn torn_epoch_checkpoint_error_names_file() {
+fn error_for_truncated_leader_epoch_checkpoint_includes_file_name() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 20);
@@ -166,7 +166,7 @@ fn new_partition_directory_is_synced_with_first_records() {
 }
 
 #[test]
-fn fuzz_log_without_segments_opens_consistently() {
+fn log_without_segments_opens_only_if_no_records_were_synced() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 3, 20);
@@ -175,7 +175,8 @@ fn fuzz_log_without_segments_opens_consistently() {
     disk.remove_file(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
     let snapshot = Path::new(DIR).join("00000000000000000000.snapshot");
     disk.open(&snapshot, crate::OpenMode::Truncate).unwrap();
-    // Synced records must exist; a new log in their place would reuse their offsets.
+    // With a recovery point above zero, opening must fail, because synced records are missing and a new empty log would
+    // reuse their offsets.
     for clean in [false, true] {
         let failure = reopen(&disk, clean, Offset(3));
         assert!(matches!(failure, Err(LogError::Corrupt { .. })), "clean {clean}: {failure:?}");
@@ -184,17 +185,18 @@ fn fuzz_log_without_segments_opens_consistently() {
     assert_eq!(disk.read(&snapshot).unwrap(), None, "the previous log's producer snapshot should be removed");
     log.start_epoch(LeaderEpoch(5));
     sync(&disk, &mut log);
-    // The previous log's leader epochs are gone too.
+    // The leader epochs of the log that lost its segment have been discarded too.
     let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert_eq!((log.log_end(), log.epochs().entries()), (Offset::ZERO, &[][..]));
-    // An unreadable epoch checkpoint is reported on the first start, not the second.
+    // A malformed leader epoch checkpoint must be reported immediately, even though the log has no segments, rather
+    // than on a later startup.
     disk.remove_file(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
     disk.overwrite(&Path::new(DIR).join("leader-epoch-checkpoint"), b"0\n3\n");
     assert!(matches!(reopen(&disk, false, Offset::ZERO), Err(LogError::Malformed { .. })));
 }
 
 #[test]
-fn fuzz_base_offset_beyond_segment_is_corruption() {
+fn batch_base_offset_outside_segment_range_is_treated_as_corruption() {
     for base_offset in [1_i64 << 40, i64::MAX, -1] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -210,7 +212,7 @@ fn fuzz_base_offset_beyond_segment_is_corruption() {
         bytes[last..last + 8].copy_from_slice(&base_offset.to_be_bytes());
         disk.overwrite(&path, &bytes);
         assert!(matches!(reopen(&disk, true, Offset(3)), Err(LogError::Corrupt { .. })), "{base_offset}");
-        // Above the recovery point, it counts as a torn tail.
+        // Above the recovery point, the corrupt batch is treated as an interrupted write and is truncated.
         let (mut log, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
         assert_eq!((log.log_end(), recovery.truncated_bytes), (Offset(2), last as u64 / 2));
         append(&mut log, 1, 20);
@@ -220,7 +222,7 @@ fn fuzz_base_offset_beyond_segment_is_corruption() {
 }
 
 #[test]
-fn large_batch_is_found_by_its_index_entry_unless_corrupt() {
+fn large_batches_are_located_correctly_even_with_corrupt_index() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let config = Arc::new(LogConfig::default());
@@ -256,7 +258,7 @@ fn large_batch_is_found_by_its_index_entry_unless_corrupt() {
 }
 
 #[test]
-fn fuzz_truncation_does_not_trust_corrupt_index() {
+fn truncation_reaches_requested_offset_despite_corrupt_offset_index() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..20 {
@@ -301,13 +303,13 @@ fn topic_id_file_is_written_atomically() {
 }
 
 #[test]
-fn directory_renamed_before_sync_does_not_fail_log_dir() {
+fn commit_succeeds_if_partition_directory_is_renamed_before_sync() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 20);
     let ticket = log.prepare_sync().unwrap().unwrap();
     assert!(!ticket.dirs.is_empty());
-    // The topic is deleted between the ticket and its sync.
+    // Simulate the topic being deleted after `prepare_sync` but before the commit.
     disk.rename(Path::new(DIR), Path::new("/d/t-0.00000000000000000000000000000007-delete")).unwrap();
     crate::commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
 }
@@ -361,7 +363,7 @@ fn truncation_with_failed_sync_leaves_no_stale_bytes() {
 }
 
 #[test]
-fn fuzz_batch_longer_than_segment_is_corruption() {
+fn batch_length_beyond_end_of_segment_is_reported_as_corruption() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..3 {
@@ -382,7 +384,7 @@ fn fuzz_batch_longer_than_segment_is_corruption() {
 }
 
 #[test]
-fn fuzz_batch_beyond_next_segment_base_is_corruption() {
+fn batch_offset_beyond_next_segment_base_is_treated_as_corruption() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..2 {
@@ -416,8 +418,9 @@ fn idle_log_holds_no_open_files_after_recovery_or_during_flush() {
     let (mut log, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert!(recovery.rebuilt_segments > 3);
     log.release_files();
-    // The only extra holder is the log's own disk handle. Regression test: ten thousand logs ran out of descriptors
-    // when recovery kept their indexes open.
+    // Each open file holds a reference to the disk, so one extra reference (the log's own) means that no files are
+    // open. Regression test: a node with 10,000 logs ran out of file descriptors because recovery kept their indexes
+    // open.
     assert_eq!(disk.ref_count(), before + 1);
     append(&mut log, 3, 90);
     log.roll().unwrap();
@@ -443,7 +446,7 @@ fn create_log_with_emptied_segment(disk: &FaultyMemDisk) -> Offset {
 }
 
 #[test]
-fn fuzz_only_compaction_may_leave_segment_empty() {
+fn empty_non_active_segment_is_corruption_unless_topic_is_compacted() {
     let disk = FaultyMemDisk::new(1);
     let end = create_log_with_emptied_segment(&disk);
     let open = |compact: bool| {
@@ -459,8 +462,8 @@ fn fuzz_only_compaction_may_leave_segment_empty() {
     assert_eq!((log.log_end(), read_all(&mut log, Offset(4)).len()), (end, 3));
 }
 
-/// A compacted topic's cleanup policy changes to `delete`. Kafka's cleaner leaves an empty segment when it removes all
-/// of its records.
+/// Kafka's cleaner leaves an empty segment when it removes all of a segment's records. The log must still open after
+/// the topic's cleanup policy changes from `compact` to `delete`.
 #[test]
 fn segment_emptied_by_compaction_stays_valid_after_policy_change() {
     let read = |first_dirty_offset: i64, clean: bool, recovery_point: i64| {

@@ -13,7 +13,7 @@ fn leader_batches(offsets: std::ops::Range<i64>) -> Vec<u8> {
 }
 
 #[test]
-fn replicated_batches_take_one_write() {
+fn follower_appends_multiple_batches_with_a_single_write() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     log.append_as_follower(Timestamp(0), &leader_batches(0..1)).unwrap();
@@ -24,7 +24,7 @@ fn replicated_batches_take_one_write() {
 }
 
 #[test]
-fn replicated_batches_are_written_across_rolls_up_to_invalid_one() {
+fn follower_append_keeps_batches_before_invalid_batch_across_segment_rolls() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     let rejected = log.append_as_follower(Timestamp(0), &[leader_batches(0..100), leader_batches(101..102)].concat());
@@ -36,7 +36,7 @@ fn replicated_batches_are_written_across_rolls_up_to_invalid_one() {
 }
 
 #[test]
-fn no_pending_sync_after_failed_follower_append() {
+fn prepare_sync_fails_after_follower_append_hits_disk_error() {
     for calls in 0.. {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -60,7 +60,8 @@ fn new_compacted_log(disk: &FaultyMemDisk) -> Log {
     log
 }
 
-/// Regression test: recovery mistook such a gap for compaction, so the follower never refetched the missing records.
+/// Regression test: a power loss left an offset gap between two segments. Recovery assumed that compaction had caused
+/// the gap, so the follower never fetched the missing records again.
 #[test]
 fn power_loss_leaves_no_gap_between_segments_of_compacted_log() {
     let mut with_several_segments = 0;
@@ -76,10 +77,10 @@ fn power_loss_leaves_no_gap_between_segments_of_compacted_log() {
     assert!(with_several_segments > 0);
 }
 
-/// The kernel reports a failed write-back only once. If the roll's sync receives the error, a concurrent commit does
-/// not.
+/// The kernel reports a write error only once. If the sync during a segment roll receives the error, a concurrent
+/// commit appears to succeed, so the log must not treat that commit as durable.
 #[test]
-fn commit_is_invalid_after_sync_failure_during_roll() {
+fn commit_is_not_treated_as_durable_after_sync_fails_during_roll() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_compacted_log(&disk);
     log.append_with_gaps(Timestamp(0), &leader_batches(0..3)).unwrap();
@@ -92,7 +93,7 @@ fn commit_is_invalid_after_sync_failure_during_roll() {
 
 /// A segment spans at most 2^31 offsets, but compaction can leave a larger gap.
 #[test]
-fn gap_wider_than_segment_is_replicated() {
+fn follower_accepts_offset_gap_larger_than_segment_offset_range() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_compacted_log(&disk);
     let runs = [3_000_000_000..3_000_000_010, 9_000_000_000..9_000_000_010];

@@ -55,7 +55,8 @@ struct ModelRun {
     /// A batch whose append failed. It may appear after a restart.
     failed_batch: Option<ModelBatch>,
     start: i64,
-    /// Upper bound on the log start offset after a crash, following a failed retention check.
+    /// The highest log start offset that the log may have after a crash. Set when retention fails partway, because an
+    /// unknown number of segments were deleted.
     start_max: i64,
     durable_end: i64,
     /// The value in the recovery point checkpoint.
@@ -183,13 +184,14 @@ impl ModelRun {
         // A node writes the checkpoint right after truncating, as Kafka does.
         self.checkpoint = self.checkpoint.min(self.log.recovery_point());
         assert_eq!(self.log.log_end().0, self.end());
-        // A batch that contains the log start offset is removed whole.
+        // Truncation removes whole batches, so the log end offset can fall below the log start offset. Lower the start
+        // offset to match.
         self.start = self.start.min(self.end());
     }
 
     fn apply_retention(&mut self) -> Result<(), crate::ReadError> {
         let deletion = self.log.apply_retention(Timestamp(self.clock), Offset(self.durable_end)).inspect_err(|_| {
-            // Some of the segments may already be deleted.
+            // Retention failed partway, so some segments may already have been deleted.
             self.start_max = self.durable_end.max(self.start);
         })?;
         assert!(self.log.log_start().0 <= self.durable_end.max(self.start), "R27");
@@ -247,13 +249,15 @@ impl ModelRun {
             let again = self.append(arg);
             assert!(matches!(again, Err(AppendError::Offline(_))), "R21: no append should be accepted after an error");
             self.failed_batch.take();
-            // Only the first attempt may appear, and its values were generated before those of the second.
+            // Of the two failed appends, only the first may have reached the disk. `failed_batch` describes the second,
+            // so it cannot be used to check the recovered log.
             return self.crash_and_drop_failed_batch(arg);
         }
         self.crash(arg);
     }
 
-    /// Crashes, and truncates the failed batch if it appears beyond the model's end.
+    /// Simulates a crash and reopens the log. If the batch whose append failed was recovered, truncates it so that the
+    /// log matches the model.
     fn crash_and_drop_failed_batch(&mut self, arg: u16) {
         let end = self.end();
         self.disk = self.disk.crash();
@@ -289,7 +293,8 @@ impl ModelRun {
             }
             21 => {
                 self.log.flush().unwrap();
-                // A flush makes everything durable, but the model counts only what a commit has acknowledged.
+                // Update only the checkpoint. A flush makes all records durable, but the model treats records as
+                // durable only after a commit.
                 self.checkpoint = self.log.recovery_point();
             }
             22 => self.inject_fault(arg),

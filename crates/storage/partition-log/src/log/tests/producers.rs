@@ -73,7 +73,7 @@ fn dedup_window_is_restored_only_from_current_producer_epoch() {
 }
 
 #[test]
-fn dedup_window_grows_after_restart_and_survives_another() {
+fn batches_from_before_two_restarts_are_still_deduplicated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..4 {
@@ -90,7 +90,7 @@ fn dedup_window_grows_after_restart_and_survives_another() {
 }
 
 #[test]
-fn snapshot_of_truncated_batches_is_discarded() {
+fn producer_snapshot_is_discarded_when_its_batches_are_truncated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..5 {
@@ -104,7 +104,8 @@ fn snapshot_of_truncated_batches_is_discarded() {
     }
     log.roll().unwrap();
     send(&mut log, 8, 0, 12).unwrap();
-    // If the snapshot at offset 10 still existed, it would be the latest one, although it covers different batches.
+    // The first truncation must have deleted the snapshot at offset 10. Otherwise this truncation would load it,
+    // although it describes batches that are no longer in the log.
     log.truncate_to(Offset(14)).unwrap();
     let known: Vec<_> = log.producers().iter().map(|(id, entry)| (id.0, entry.last_sequence())).collect();
     assert_eq!(known, [(7, 3), (8, 9)]);
@@ -168,16 +169,17 @@ fn dedups_after_segment_deletion(disk: &FaultyMemDisk, mut log: Log) -> bool {
 
 /// Found by the simulator: the snapshot that covered the deleted segments was never synced.
 #[test]
-fn i12_producer_of_deleted_segment_survives_power_loss() {
+fn producer_state_of_deleted_segment_survives_power_loss() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         assert!(dedups_after_segment_deletion(&disk, log_with_early_batch(&disk)), "seed {seed}");
     }
 }
 
-/// Regression test: recovery removed untrusted snapshots and left those segments without one.
+/// Regression test: recovery removed untrusted producer snapshots without rewriting them, so producer state was lost
+/// when the earlier segments were later deleted.
 #[test]
-fn i12_producer_survives_segment_deletion_after_recovery() {
+fn producer_state_survives_segment_deletion_after_recovery() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         drop(log_with_early_batch(&disk));

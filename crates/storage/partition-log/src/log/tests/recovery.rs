@@ -107,7 +107,7 @@ fn log_ending_below_recovery_point_is_reported() {
             panic!("missing synced records should be reported as corruption")
         };
         assert!(reason.contains("recovery-point-offset-checkpoint"), "{reason}");
-        // As the message suggests, the log opens without the recovery point.
+        // Follow the advice in the error message: without the recovery point checkpoint, the log opens.
         let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
         assert_values_match_offsets(&mut log);
     }
@@ -132,7 +132,7 @@ impl RecoveryListener for ProgressRecorder {
 }
 
 #[test]
-fn progress_covers_all_segments_and_bytes_including_truncated() {
+fn recovery_progress_accounts_for_all_segments_even_if_log_is_truncated() {
     for torn in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -179,13 +179,15 @@ fn abort(log: &mut Log, id: i64) {
     let marker = ControlRecord::Abort(EndTxnMarker { coordinator_epoch: 3 });
     let mut marker = end_txn_batch(ProducerId(id), ProducerEpoch(0), Timestamp(9), &marker);
     let epoch = log.epochs().latest().unwrap_or(LeaderEpoch(0));
-    // The CRC covers neither the base offset nor the leader epoch.
+    // Set the base offset and leader epoch directly in the encoded batch. The CRC covers neither field, so it stays
+    // valid.
     marker[..8].copy_from_slice(&log.log_end().0.to_be_bytes());
     marker[12..16].copy_from_slice(&epoch.0.to_be_bytes());
     log.append_as_follower(Timestamp(9), &marker).unwrap();
 }
 
-/// Segment and index files by name, aborted transactions, and the remaining state as text.
+/// The complete state of a log: its segment and index files by name, its aborted transactions, and a text dump of
+/// everything else.
 type FullLogState = (Vec<(String, Vec<u8>)>, Vec<TxnEntry>, String);
 
 /// Returns the complete state of a recovered log.
@@ -195,7 +197,7 @@ fn full_log_state(disk: &FaultyMemDisk, log: &mut Log) -> FullLogState {
     let files = names.map(|name| (name.clone(), disk.read(&file(&name)).unwrap().unwrap())).collect();
     let end = log.log_end();
     let aborted = log.aborted(Offset::ZERO, end).unwrap();
-    // A snapshot keeps only each producer's last batch, and not that batch's timestamp.
+    // Compare only each producer's last batch, without its timestamp, because that is all a producer snapshot stores.
     let last = |p: &ProducerEntry| p.batches.back().map(|batch| (batch.first_sequence, batch.last_offset));
     let producers: Vec<_> =
         log.producers().iter().map(|(id, p)| (id, p.epoch, last(p), p.last_timestamp, p.txn_first_offset)).collect();
@@ -239,7 +241,7 @@ fn recovery_from_recovery_point_equals_full_recovery() {
         assert!(full_log_state(&part, &mut from_point) == full_log_state(&full_disk, &mut from_start), "seed {seed}");
         resumed += u32::from(some.scanned_bytes < all.scanned_bytes);
         spared += all.scanned_bytes - some.scanned_bytes;
-        // Both logs also behave the same afterward.
+        // Check that the fully recovered log and the partially recovered log also stay identical after further use.
         for (disk, log) in [(&full_disk, &mut from_start), (&part, &mut from_point)] {
             (0..20).for_each(|i| send(log, 9, i * 2, 1_200, false));
             log.flush().unwrap();
@@ -334,7 +336,7 @@ fn zeros_preallocated_by_kafka_in_index_are_ignored() {
 }
 
 #[test]
-fn older_timestamps_after_restart_do_not_hide_newer_ones() {
+fn max_timestamp_from_before_restart_is_kept_when_older_record_is_appended() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     send(&mut log, 7, 0, 5_000, false);
@@ -348,7 +350,7 @@ fn older_timestamps_after_restart_do_not_hide_newer_ones() {
 }
 
 #[test]
-fn clean_start_reads_batches_after_last_index_entry_in_one_read() {
+fn clean_start_read_count_does_not_grow_with_unindexed_batches() {
     let reads_with = |batches: i64| {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);

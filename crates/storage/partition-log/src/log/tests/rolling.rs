@@ -36,9 +36,10 @@ fn files(disk: &FaultyMemDisk, suffix: &str) -> Vec<(i64, u64)> {
     of_kind.collect()
 }
 
-/// Kafka maps `segment.index.bytes` bytes of each active index, and fails to start if one is larger.
+/// Kafka memory-maps `segment.index.bytes` bytes of each index of the active segment, and fails to start if an index
+/// file is larger than that.
 #[test]
-fn time_index_has_room_for_final_entry() {
+fn segment_rolls_while_time_index_still_has_room_for_final_entry() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| {
         config.segment_index_bytes = 1_200;
@@ -63,7 +64,7 @@ fn segment_without_timestamps_ages_from_first_append() {
 }
 
 #[test]
-fn records_without_timestamps_are_retained_by_modification_time() {
+fn retention_uses_file_modification_time_if_records_have_no_timestamps() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| config.retention_ms = 1_000);
     disk.set_time(Timestamp(5_000));
@@ -74,7 +75,7 @@ fn records_without_timestamps_are_retained_by_modification_time() {
     assert!(log.apply_retention(Timestamp(6_000), log.log_end()).unwrap().is_none());
     log.apply_retention(Timestamp(6_001), log.log_end()).unwrap().unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(1), Offset(2)));
-    // A reopened log has only its files to go by.
+    // After the log is reopened, retention must get the segment's age from the file's modification time alone.
     log.close().unwrap();
     let (mut log, _) = super::reopen(&disk, true, Offset::ZERO).unwrap();
     log.reconfigure(LogConfig { retention_ms: 1_000, ..LogConfig::clone(&options(false).config) });
@@ -112,7 +113,7 @@ fn segment_emptied_by_compaction_does_not_block_retention() {
 }
 
 #[test]
-fn batch_without_timestamp_does_not_age_timestamped_segment() {
+fn batch_without_timestamp_does_not_trigger_time_based_roll() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| config.segment_ms = 1_000);
     send(&mut log, 9_000, &single_record_batch(1_000, 10)).unwrap();

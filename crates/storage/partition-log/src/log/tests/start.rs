@@ -37,7 +37,7 @@ fn add(log: &mut Log, first: i64) {
 }
 
 #[test]
-fn log_ending_below_start_offset_restarts_there() {
+fn log_ending_below_its_start_offset_is_reset_to_that_offset() {
     for clean in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let point = log_ending_below_start(&disk, 0);
@@ -46,7 +46,7 @@ fn log_ending_below_start_offset_restarts_there() {
         add(&mut log, START.0);
         sync(&disk, &mut log);
         drop(log);
-        // Neither checkpoint has been updated.
+        // Reopen with the old recovery point and log start offset, as if neither checkpoint had been written since.
         let mut log = open(&disk.crash(), point, false).unwrap();
         assert_eq!((log.log_start(), log.log_end()), (START, Offset(110)));
         assert_eq!(read_all(&mut log, START), (100..110).collect::<Vec<_>>());
@@ -56,7 +56,7 @@ fn log_ending_below_start_offset_restarts_there() {
 }
 
 #[test]
-fn power_loss_during_restart_at_start_offset_causes_no_corruption() {
+fn power_loss_while_resetting_log_to_start_offset_causes_no_corruption() {
     let mut power_losses = 0;
     for seed in 0..20 {
         for operation in 0.. {

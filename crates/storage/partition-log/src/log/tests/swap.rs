@@ -140,9 +140,10 @@ fn power_loss_while_completing_swap_loses_nothing() {
     assert!(power_losses > 200, "{power_losses}");
 }
 
-/// KAFKA-6264: a segment is split in two. The second half is ready, and the first may or may not be.
+/// KAFKA-6264: Kafka was interrupted while splitting a segment in two. The second half has been renamed to `.swap`; the
+/// first half is either `.swap` or still `.cleaned`.
 #[test]
-fn partial_split_is_rolled_back_and_full_split_is_completed() {
+fn interrupted_segment_split_is_completed_only_if_both_halves_are_ready() {
     for ready in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let (bases, end) = log(&disk);

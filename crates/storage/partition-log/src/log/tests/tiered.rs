@@ -94,7 +94,7 @@ fn segment_upload_includes_indexes_snapshot_and_epochs() {
 }
 
 #[test]
-fn replica_starts_where_tiered_storage_ends() {
+fn reset_from_remote_starts_local_log_at_end_of_tiered_storage() {
     let disk = FaultyMemDisk::new(1);
     let mut log = filled_log(&disk);
     let producers = crate::ProducerStates::default().to_snapshot();
@@ -112,7 +112,7 @@ fn replica_starts_where_tiered_storage_ends() {
 /// Regression test: after a crash, recovery rebuilt the epochs from the local segments only, so no remote segment was
 /// recognized as belonging to the log.
 #[test]
-fn i16_epochs_of_tiered_records_survive_crash() {
+fn leader_epochs_of_tiered_records_survive_crash() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let mut log = Log::create(Arc::new(disk.clone()), tiered(Offset::ZERO, false)).unwrap();

@@ -48,12 +48,14 @@ fn only_data_appended_by_this_process_is_assumed_cached() {
     assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().cached_from_position, u64::MAX);
 }
 
-/// The log is durable up to the roll, so the recovery point passed the segment before its indexes were synced.
+/// The recovery point equals the segment's end offset, so its records are durable. Its indexes were written afterward,
+/// by the roll, and may not have been synced.
 #[test]
 fn indexes_of_segment_ending_at_recovery_point_are_rebuilt() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    // End with old timestamps, so that only the index shows that a newer one comes earlier.
+    // Append the largest timestamp early and only smaller ones after it, so that the largest cannot be found from the
+    // last batches without the time index.
     for time in [1_000, 5_000, 1_001, 1_002, 1_003, 1_004, 1_005] {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { timestamp: Timestamp(time), value: Some(&[7; 150]), ..NewRecord::default() });
@@ -72,7 +74,7 @@ fn indexes_of_segment_ending_at_recovery_point_are_rebuilt() {
 }
 
 #[test]
-fn flush_before_close_still_writes_final_time_index_entry() {
+fn close_writes_final_time_index_entry_even_after_flush() {
     let entries = |flushes: bool| {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -110,7 +112,7 @@ fn max_timestamp_ignores_deleted_records() {
         log.delete_records(Offset(start), log.log_end()).unwrap();
         log.max_timestamp().unwrap().map(|found| (found.timestamp.0, found.offset.0))
     };
-    // Expected results by log start offset, which can fall anywhere inside a batch.
+    // The expected result for each possible log start offset, including offsets inside a batch.
     let expected =
         [(9_000, 0), (8_000, 3), (8_000, 3), (8_000, 3), (4_000, 5), (4_000, 5), (3_900, 7), (3_900, 7), (3_900, 8)];
     for (start, expected) in expected.into_iter().enumerate() {

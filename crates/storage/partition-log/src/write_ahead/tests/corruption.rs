@@ -59,7 +59,7 @@ fn bit_flip_in_one_control_slot_is_harmless() {
 }
 
 #[test]
-fn missing_control_is_reported_unless_file_has_no_blocks() {
+fn missing_control_record_is_corruption_unless_file_has_no_blocks() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 1);
@@ -93,11 +93,11 @@ fn corrupt_block_in_retiring_area_is_reported() {
             assert!(matches!(found, Err(LogError::Corrupt { .. })), "block {block} byte {at}: {found:?}");
         }
     }
-    // The very last block may be torn.
+    // Damage to the newest block in the file is tolerated, because a power loss can leave that block partially written.
     let mut torn = left.clone();
     torn[(FIRST_AREA_POSITION + TEST_AREA_BYTES) as usize + 40] ^= 4;
     assert_eq!(replay_block_count(&disk, &torn).unwrap(), 2);
-    // Retired blocks may contain anything.
+    // Damage to a retired block is ignored, because its data is already synced in the segments.
     let mut retired = with_first_area_retired(&left);
     retired[FIRST_AREA_POSITION as usize + 40] ^= 4;
     assert_eq!(replay_block_count(&disk, &retired).unwrap(), 1);
@@ -115,7 +115,7 @@ fn with_first_area_retired(left: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn many_torn_headers_take_a_bounded_number_of_passes() {
+fn area_with_too_many_invalid_blocks_is_reported_as_corrupt() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 1);

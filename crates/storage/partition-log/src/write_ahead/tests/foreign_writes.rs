@@ -10,8 +10,8 @@ use std::sync::Arc;
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const LOGS: usize = 4;
-/// Number of records per log that are synced in the segment (`SYNCED_RECORDS`) and that are only in the write-ahead file
-/// (`WAL_ONLY_RECORDS`).
+/// Number of records per log that are synced in the segment. Another `WAL_ONLY_RECORDS` records per log are durable
+/// only in the write-ahead file.
 const SYNCED_RECORDS: i64 = 3;
 const WAL_ONLY_RECORDS: i64 = 4;
 
@@ -71,7 +71,8 @@ fn records_of_another_program_are_not_overwritten() {
                 let mut log = open(&disk, at);
                 assert_eq!(&values(&mut log), theirs, "seed {seed}, log {at}");
             }
-            // If the crash left all records in the segments, there was nothing to replay.
+            // Count the logs whose segments kept all records through the crash. They had nothing to replay, so replay
+            // should not report them as skipped.
             let had_all =
                 theirs.iter().filter(|values| values.len() as i64 == SYNCED_RECORDS + WAL_ONLY_RECORDS + 2).count();
             assert!(replayed.skipped_segments.len() <= LOGS - had_all || rolls, "{replayed:?}");
@@ -88,7 +89,7 @@ fn records_of_another_program_are_not_overwritten() {
 }
 
 #[test]
-fn log_only_truncated_by_another_program_is_restored() {
+fn replay_restores_log_that_another_program_truncated_but_did_not_append_to() {
     let mut back = 0;
     for seed in 0..60 {
         let disk = crashed_disk_with_wal(seed);
@@ -111,7 +112,7 @@ fn log_only_truncated_by_another_program_is_restored() {
 }
 
 #[test]
-fn log_ending_before_write_ahead_data_is_skipped() {
+fn replay_skips_log_that_ends_before_the_write_ahead_data_starts() {
     let disk = crashed_disk_with_wal(1);
     let path = dir(0).join("00000000000000000000.log");
     let intact = disk.read(&path).unwrap().unwrap();
@@ -144,8 +145,8 @@ fn bit_flip_in_topic_id_does_not_drop_write_ahead_records() {
         replay(&disk, Path::new("/d")).unwrap();
         assert_eq!(values(&mut open(&disk, 0)), [0], "byte {at}");
     }
-    // With worse corruption, the directory's owner is unknown, so the write-ahead file is kept and the node fails to
-    // start.
+    // If the topic ID file is damaged too badly to tell which topic owns the directory, replay fails and keeps the
+    // write-ahead file, so the node does not start.
     let disk = FaultyMemDisk::new(9);
     let (write_ahead, mut logs) = logs(&disk, LOGS);
     append(&mut logs, 100);

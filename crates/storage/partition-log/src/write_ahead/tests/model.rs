@@ -83,7 +83,7 @@ struct ModelPartition {
     acked_count: usize,
     start: i64,
     checkpoint: Offset,
-    /// The checkpoint as lowered at the start of the current step.
+    /// The recovery point checkpoint after it was lowered for a truncation in the current step.
     lowered_checkpoint: Offset,
 }
 
@@ -91,7 +91,8 @@ struct ModelRun {
     disk: FaultyMemDisk,
     disabled: DisabledMechanism,
     wal: Arc<WriteAheadLog>,
-    /// A dummy write-ahead file that receives truncations when they must not be recorded.
+    /// A second write-ahead file that is never replayed. Truncations are recorded here when the test deliberately
+    /// disables truncation records.
     dummy_wal: Arc<WriteAheadLog>,
     logs: Vec<ModelPartition>,
     rng: SeededRng,
@@ -171,8 +172,8 @@ impl ModelRun {
         for known in &mut self.logs {
             tickets.extend(known.log.as_mut().unwrap().prepare_sync().unwrap());
         }
-        // The log directory counts as busy from its fourth round on, after which rounds with few segments also use the
-        // write-ahead file.
+        // Count each commit as four, so that the log directory becomes busy at its fourth commit. From then on, commits
+        // with only a few dirty segments also use the write-ahead file.
         (0..4).for_each(|_| self.wal.on_commit_start(types::Monotonic::default()));
         let disk = self.faulty_disk();
         commit(disk.as_ref(), Path::new(ROOT), Some(&self.wal), &tickets).unwrap();
@@ -216,7 +217,8 @@ impl ModelRun {
         known.checkpoint = known.checkpoint.min(lowered);
         known.lowered_checkpoint = known.checkpoint;
         if to as i64 == known.start {
-            // Midway through, no segment indicates the log start offset; a real node has a checkpoint for that.
+            // Truncating to the log start offset briefly leaves no segment, so a crash can lose the start offset. A
+            // real node restores it from a checkpoint, which this model lacks, so expect no records to survive.
             known.acked_count = 0;
         }
         if fully {
@@ -381,7 +383,8 @@ impl ModelRun {
             known.checkpoint = checkpoint.min(known.lowered_checkpoint);
         }
         for (known, id) in self.logs.iter_mut().zip(ids) {
-            // The deletion is permanent, because the metadata recorded it before the directory was touched.
+            // If this step recreated the topic, a crash cannot bring back the old records, because the metadata records
+            // a deletion before the directory is changed.
             if known.id != id {
                 (known.previous_values, known.checkpoint) = (Vec::new(), Offset::ZERO);
             }
@@ -423,7 +426,7 @@ fn is_defect_detected(broken: DisabledMechanism) -> bool {
 }
 
 #[test]
-fn negative_controls_are_caught() {
+fn model_test_detects_each_disabled_durability_mechanism() {
     for broken in [
         DisabledMechanism::NoSync,
         DisabledMechanism::NoReplay,
@@ -454,7 +457,7 @@ fn power_loss_during_truncation_causes_no_corruption() {
 }
 
 #[test]
-fn batch_with_torn_offset_is_not_mistaken_for_foreign_write() {
+fn partially_written_base_offset_is_not_mistaken_for_another_programs_write() {
     let steps = [
         (248, 47611),
         (45, 0),

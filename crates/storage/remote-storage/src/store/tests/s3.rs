@@ -82,7 +82,8 @@ impl FaultyS3Service {
         let status = match action {
             ProxyAction::Forward => return self.server.call(request).await,
             ProxyAction::Reject(status) => {
-                // Drain the body, because closing the connection in the middle of an upload would be a different fault.
+                // Read the whole request body before responding. Otherwise the connection would close in the middle of
+                // the upload, which is a different fault from the one being injected.
                 request.into_body().store_all_limited(usize::MAX).await.unwrap();
                 status
             }
@@ -104,7 +105,7 @@ impl FaultyS3Service {
 fn multipart_upload_round_trips_despite_s3_failures() {
     let rule = |number: usize, query: &str| match number % 4 {
         1 => ProxyAction::Reject(StatusCode::SERVICE_UNAVAILABLE),
-        // An upload can be completed only once.
+        // Never drop the response to the request that completes the upload, because retrying that request would fail.
         3 if !query.starts_with("uploadId") => ProxyAction::DropResponse,
         _ => ProxyAction::Forward,
     };
@@ -142,9 +143,9 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
     });
 }
 
-/// Negative control for the other tests: the server does verify signatures.
+/// Shows that the test server really verifies signatures, which the other S3 tests rely on.
 #[test]
-fn wrong_secret_is_rejected_and_not_disclosed() {
+fn wrong_s3_secret_fails_upload_without_appearing_in_the_error() {
     block_on(async {
         let dir = TempDir::new("s3-secret");
         let (store, _) = open(FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret").await.1);
@@ -155,7 +156,8 @@ fn wrong_secret_is_rejected_and_not_disclosed() {
     });
 }
 
-/// Regression test: prefetching evicted chunks that other partitions were still reading, and every request is billed.
+/// Regression test: prefetching evicted chunks that other partitions were still reading, so those chunks were
+/// downloaded repeatedly. Object stores bill for each request.
 #[test]
 fn interleaved_partitions_fetch_each_chunk_about_once() {
     // As with the default settings, a fetch covers a quarter of a chunk and contains many batches.

@@ -1,7 +1,6 @@
-//! Avro records with schemas by `schema_registry_converter`.
-//!
-//! `schemas-peer REGISTRY encode WRITER TOPIC..` prints a line `TOPIC HEX` for each topic; `schemas-peer REGISTRY
-//! decode` reads such lines, and prints each ride as JSON.
+//! A test client that encodes and decodes Avro records with the `schema_registry_converter` crate.
+//! `schemas-peer REGISTRY encode WRITER TOPIC..` prints a line `TOPIC HEX` for each topic.
+//! `schemas-peer REGISTRY decode` reads such lines and prints each decoded record (a ride) as JSON.
 
 use apache_avro::types::Value;
 use schema_registry_converter::blocking::avro::{AvroDecoder, AvroEncoder};

@@ -1,7 +1,7 @@
 use super::is_software_name;
 
 #[test]
-fn software_names_follow_kip_511() {
+fn client_software_name_with_invalid_characters_is_rejected() {
     for good in ["librdkafka", "apache-kafka-java", "2.0.2", "a"] {
         assert!(is_software_name(good), "{good}");
     }

@@ -17,7 +17,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use types::{NodeId, Offset};
 
-/// The number of sweeps over an idle partition within `replica.lag.time.max.ms`. At least half as many are guaranteed.
+/// How many times per `replica.lag.time.max.ms` a follower's fetch session rechecks each idle partition. At least half
+/// this many checks are guaranteed.
 const SWEEPS_PER_LAG_TIME: u32 = 6;
 
 /// The delayed follower fetches. The connection and pipelining limits bound the list.
@@ -30,7 +31,7 @@ struct Entry {
     signal: Arc<Signal>,
 }
 
-/// Keeps a fetch in the list until it is dropped.
+/// A guard that keeps a delayed follower fetch registered until the guard is dropped.
 pub(super) struct Listed {
     broker: Arc<Broker>,
     signal: Arc<Signal>,
@@ -57,14 +58,15 @@ pub(super) fn complete_delayed(broker: &Broker, follower: NodeId) {
     }
 }
 
-/// Marks as idle the partitions on which the follower is fully caught up. Each comes with the log start offset sent to
-/// the follower.
+/// Marks the partitions on which the follower is fully caught up as idle in its fetch session. `caught_up` pairs each
+/// partition with the log start offset that was sent to the follower.
 pub(super) fn mark_idle(broker: &Arc<Broker>, plan: &Plan, caught_up: &[(&Target, Offset)]) {
     let (Some(follower), Some(session), false) = (plan.follower, plan.kind.session(), caught_up.is_empty()) else {
         return;
     };
     let lag_max = Duration::from_millis(broker.context.config.get_i64("replica.lag.time.max.ms").unsigned_abs());
-    // Update the session first: a partition may change, and reactivate itself there, as soon as it has its signal.
+    // Mark the partitions idle in the session before registering the wake-up signals. Once a partition has its signal,
+    // a change can mark it active in the session again at any time.
     let keys = caught_up.iter().map(|(target, _)| &target.key);
     broker.sessions.lock().mark_idle(session, keys, broker.context.clock.monotonic(), lag_max / SWEEPS_PER_LAG_TIME);
     for (target, log_start) in caught_up {

@@ -31,7 +31,7 @@ impl ClientLocation {
     }
 }
 
-/// One partition of the plan.
+/// One partition that a Fetch request reads.
 pub(super) struct Target {
     pub(super) key: PartitionKey,
     pub(super) partition: Result<Arc<Partition>, ApiError>,
@@ -51,7 +51,7 @@ impl Target {
     }
 }
 
-/// A resolved Fetch.
+/// A Fetch request whose session and topics have been resolved to the partitions to read.
 pub(super) struct Plan {
     pub(super) kind: FetchKind,
     pub(super) targets: Vec<Target>,
@@ -165,8 +165,8 @@ fn forgotten_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<Parti
 struct Authorization<'a> {
     broker: &'a Broker,
     caller: &'a Caller,
-    /// The result for a replica fetch. A real replica may fetch everything; a client that claims to be one may fetch
-    /// nothing (S24).
+    /// The authorization result for all topics, if the request claims to come from a replica. An authorized replica may
+    /// fetch every topic. A client that only claims to be a replica may fetch none (S24).
     replica_result: Option<Result<(), ApiError>>,
     last_topic_result: Option<(SessionTopic, Result<(), ApiError>)>,
 }
@@ -209,7 +209,7 @@ fn target(broker: &Broker, allowed: Result<(), ApiError>, key: PartitionKey, req
         offset: Offset(requested.fetch_offset),
         log_start: Offset(requested.log_start),
         bytes_max: usize::try_from(requested.bytes_max).unwrap_or(0),
-        // Any negative epoch means no epoch here, unlike in ListOffsets.
+        // Fetch treats any negative leader epoch as "no epoch". ListOffsets does not.
         current_leader_epoch: LeaderEpoch(requested.current_leader_epoch.max(-1)),
         last_fetched_epoch: LeaderEpoch(requested.last_fetched_epoch),
     }

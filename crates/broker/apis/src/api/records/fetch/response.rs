@@ -101,8 +101,9 @@ fn fetched(outcome: &Result<ReadOutcome, ApiError>) -> Fetched {
                 || read.fetched.is_some()
                 || read.diverging.is_some()
                 || read.preferred_read_replica.is_some(),
-            // A follower ignores the high watermark until it has resolved the divergence. Kafka treats it as sent, so
-            // the follower's high watermark lags until the next record arrives.
+            // Do not record the high watermark as sent when reporting divergence, because the follower ignores it until
+            // it has truncated its log. Kafka does record it as sent, so a Kafka follower's high watermark lags until
+            // the next record arrives.
             failed: read.diverging.is_some(),
         },
         Err(_) => Fetched { high_watermark: -1, log_start: -1, must_respond: true, failed: true },
@@ -202,10 +203,12 @@ fn partition_error(broker: &Broker, caller: &Caller, target: &Target, error: &Ap
         ..PartitionData::default()
     };
     if target.partition.is_err() {
-        // Kafka returns null for a partition that it tried to read, and an empty list for one that it does not host.
+        // Match Kafka: `aborted_transactions` is an empty list for a partition that the broker does not host, and null
+        // for a partition whose read failed.
         data.aborted_transactions = Some(Vec::new());
     }
-    // KIP-951: including the leader saves the client a metadata lookup. Older versions cannot, or do not, carry it.
+    // Include the current leader (KIP-951), which saves the client a Metadata request. Older response versions do not
+    // include it.
     if caller.version() >= CURRENT_LEADER_MIN_VERSION
         && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
         && let Some((leader, epoch)) = leader(broker, target)

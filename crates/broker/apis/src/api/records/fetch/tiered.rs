@@ -15,7 +15,8 @@ use types::{ApiError, ErrorCode, Monotonic};
 
 type PendingRemoteFetch = Result<JoinHandle<Result<TieredRecords, ApiError>>, ApiError>;
 
-/// Fetches the remote records that the attempt lacks. `deadline` is the client's deadline for the whole request.
+/// Reads from tiered storage the records that `attempt` could not find locally. `deadline` is the client's deadline for
+/// the whole request.
 pub(super) async fn fetch_remote(
     broker: &Broker,
     timers: &TimerPool,
@@ -33,7 +34,8 @@ pub(super) async fn fetch_remote(
             continue;
         }
         let bytes_max = left.min(target.bytes_max);
-        // One partition returns its first batch regardless of size, so that the consumer makes progress.
+        // Allow the first partition with data to return its first batch even if that exceeds the size limits, so that
+        // the consumer always makes progress.
         let at_least_one = attempt.bytes == 0 && readings.is_empty();
         if bytes_max > 0 || at_least_one {
             readings.push((at, start_remote_fetch(broker, plan, at, bytes_max, at_least_one)));

@@ -1,8 +1,7 @@
-//! Checks that records reference a registered schema, where the topic requires it (`confluent.value.schema.validation`
-//! and `confluent.key.schema.validation`). One invalid record rejects its whole batch.
-//!
-//! A producer may use a schema right after registering it elsewhere. So before a batch is rejected, the registry's
-//! topic is read to its end and the batch is checked again.
+//! Checks that records reference a registered schema, if the topic sets `confluent.value.schema.validation` or
+//! `confluent.key.schema.validation`. If one record is invalid, its whole batch is rejected.
+//! A producer may use a schema immediately after registering it on another node. Before rejecting a batch, this node
+//! therefore reads the schema registry's topic to the end and checks the batch again.
 
 use super::{ProduceTargetResult, batches};
 use crate::Broker;
@@ -25,10 +24,11 @@ pub(super) fn check(
     request: &ProduceRequest<'_>,
     targets: &mut [ProduceTargetResult],
 ) {
-    // As in validation, one request may decompress no more than one batch may.
+    // As in batch validation, all batches of the request together may not decompress to more than the limit for a
+    // single batch.
     let mut bytes_left = MAX_DECOMPRESSED_BATCH_BYTES;
     for (data, resolved) in batches(request).zip(targets) {
-        // The append reports everything else that is wrong with a batch.
+        // Only schemas are checked here. Any other problem with a batch is reported by the append.
         let (Records::Bytes(bytes), Ok(target)) = (&data.records, resolved) else { continue };
         let (partition, parts) = (&target.partition, target.partition.requires_schemas());
         let batch = (parts != (false, false)).then(|| BatchView::parse(bytes).ok()).flatten();
@@ -94,7 +94,8 @@ fn validate_records(
         let message = "the request has too much record data for schema validation; send smaller requests".to_owned();
         return Some(BatchRejection { code: ErrorCode::MessageTooLarge, message, record_errors: Vec::new() });
     }
-    // Let corruption in transit be reported as such, so that the producer retries the batch.
+    // Do not report a schema error for a batch with a bad checksum. Batch validation then reports it as corrupt, which
+    // makes the producer retry.
     let first = record_errors.first().filter(|_| batch.verify_crc().is_ok())?;
     let message = format!("a record for {} was rejected: {}", partition.tp, first.1);
     Some(BatchRejection { code: ErrorCode::InvalidRecord, message, record_errors })

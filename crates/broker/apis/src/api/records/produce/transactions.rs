@@ -1,5 +1,7 @@
-//! Verifies the first batch that a transaction writes to a partition (KIP-890). If the coordinator did not know the
-//! partition, it would never write a marker there, and `read_committed` consumers would wait forever.
+//! Verifies that a partition is part of a transaction before the transaction's first batch is written to that partition
+//! (KIP-890).
+//! If the coordinator did not know about the partition, it would never write a commit or abort marker there, and
+//! `read_committed` consumers would wait forever.
 
 use super::{ProduceTargetResult, batches};
 use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, join};
@@ -85,8 +87,8 @@ pub(super) async fn verify(
     }
 }
 
-/// Returns whether the coordinator must be asked. With verification disabled, an older client is trusted to have added
-/// the partition itself.
+/// Returns whether the leader must contact the transaction coordinator before appending. If verification is disabled,
+/// an older client is trusted to have added the partition to its transaction itself.
 fn needs_coordinator(context: &NodeContext, caller: &Caller) -> bool {
     let verifies = || {
         let image = context.quorum.borrow_image();
@@ -101,7 +103,8 @@ fn transactional(data: &PartitionProduceData<'_>) -> Option<BatchHeader> {
     BatchHeader::parse(bytes).ok().filter(BatchHeader::is_transactional)
 }
 
-/// Maps a coordinator error to one that the client's version understands, and that it retries if retrying can help.
+/// Maps a transaction coordinator error to an error code that the client's Produce version understands. Transient
+/// errors map to a code that the client retries.
 fn error_for_version(code: ErrorCode, version: i16) -> ApiError {
     let client_code = match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,

@@ -19,7 +19,7 @@ use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
 const HEADER_SCAN_BYTES: usize = 4 * 1024;
 /// The maximum decompressed size of a batch whose keys are read.
 const BATCH_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of reads of a partition while everything found belongs to aborted transactions.
+/// How many times one request reads further into a partition when each read finds only records of aborted transactions.
 const MAX_READS: usize = 16;
 
 /// A range of complete batches.
@@ -82,7 +82,8 @@ pub(super) struct AcquireAttempt {
 
 impl AcquireAttempt {
     pub(super) fn should_respond(&self, plan: &Plan) -> bool {
-        // A deleted topic does not end the wait for the other partitions, or the member would poll it in a tight loop.
+        // An error for a deleted topic does not complete the fetch early. Otherwise the member would poll the deleted
+        // topic in a tight loop.
         let errors = || self.outcomes.iter().filter_map(|outcome| Some(outcome.as_ref().err()?.code));
         let is_lasting = |code| matches!(code, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
         let is_urgent = errors().count() == plan.targets.len() || !errors().all(is_lasting);
@@ -110,9 +111,10 @@ impl<'a> RecordAcquirer<'a> {
         Self { coordinators, plan, remote_reads, needs_remote: Cell::new(None) }
     }
 
-    /// Acquires records. Until `is_over`, nothing is acquired while fewer than the requested bytes are available,
-    /// because the member would hold the locks while it waits. With `may_read_remote`, stops at records that exist only in
-    /// tiered storage.
+    /// Acquires records for the member from each of its partitions.
+    /// `is_over` means that the request's wait time has expired. Before then, nothing is acquired unless `min_bytes`
+    /// are available, because the member would hold the record locks while waiting for more.
+    /// If `may_read_remote` is set, stops at a partition whose next records exist only in tiered storage.
     pub(super) fn acquire(&self, is_over: bool, may_read_remote: bool) -> AcquireAttempt {
         let plan = self.plan;
         let mut attempt =
@@ -134,7 +136,8 @@ impl<'a> RecordAcquirer<'a> {
                 self.coordinators.context.metrics.share_groups.deliveries.add(records.unsigned_abs());
             }
             attempt.outcomes.push(outcome);
-            // This partition must not lose its turn because other partitions have local records.
+            // If this partition needs a remote read and nothing has been acquired yet, stop here. Otherwise later
+            // partitions with local records would starve it.
             attempt.needs_remote = self.needs_remote.take().filter(|_| attempt.bytes == 0 && may_read_remote);
             if attempt.needs_remote.is_some() {
                 break;
@@ -150,7 +153,7 @@ impl<'a> RecordAcquirer<'a> {
             let share_partition = target.share_partition.as_ref().ok()?;
             let (from, _) = self.acquirable_range(share_partition, &plan.acquire_request).ok()??;
             let read = self.read(share_partition, from, plan.bytes_min, false).ok()?;
-            // Assume that tiered storage has more than any request's minimum.
+            // If the records are in tiered storage, assume that there are enough of them to satisfy `min_bytes`.
             Some(if read.is_tiered { plan.bytes_min } else { read.len() })
         };
         plan.targets.iter().filter_map(bytes_of).sum()
@@ -240,11 +243,12 @@ impl<'a> RecordAcquirer<'a> {
         Ok(None)
     }
 
-    /// Advances the share partition to the log start offset after records were deleted. Returns whether that is past
-    /// `from`.
+    /// Advances the share partition's start offset to the log start offset after records were deleted. Returns whether
+    /// the log start offset is greater than `from`.
     fn advance_to_log_start(&self, share_partition: &HostedSharePartition, from: i64) -> Result<bool, ApiError> {
         let start = share_partition.partition.earliest_offset(share_partition.epoch)?.offset;
-        // `from` can also be past the log's end. Waking the waiters then would make this request spin.
+        // Wake waiting fetches only if the log start offset is past `from`. This function is also called when `from` is
+        // beyond the log end, and a wake-up would then make this request spin.
         share_partition.with_state(self.coordinators, |share| (share.advance_to_log_start(start), start > from))?;
         Ok(start > from)
     }

@@ -77,10 +77,11 @@ fn empty((_, partition_index): TopicIdPartition) -> PartitionData<'static> {
     PartitionData { partition_index, records: Records::Bytes(Cow::Borrowed(&[])), ..PartitionData::default() }
 }
 
-/// Adds a partition's data to its topic. A topic's partitions are consecutive, except for those that were only
-/// acknowledged.
+/// Adds a partition's data to its topic's entry in the response. Fetched partitions are added grouped by topic, but a
+/// partition that only has acknowledgement results may belong to an earlier entry.
 fn push(response: &mut ShareFetchResponse<'static>, (topic_id, _): TopicIdPartition, data: PartitionData<'static>) {
-    // Spliced records are sent in the order of their files, so they always go into the last topic.
+    // Records sent directly from files must appear in the response in the same order as their file ranges, so they can
+    // only be added to the last topic entry.
     let known = if matches!(data.records, Records::Spliced(_)) {
         response.responses.last_mut().filter(|topic| topic.topic_id == topic_id)
     } else {
@@ -137,7 +138,8 @@ fn set_error(
     error: &ApiError,
     leaders: &mut BTreeSet<i32>,
 ) {
-    // Java share consumers fail on coordinator errors, but retry on this one.
+    // Report COORDINATOR_NOT_AVAILABLE as KAFKA_STORAGE_ERROR, because the Java share consumer fails on coordinator
+    // errors but retries storage errors.
     let code = if error.code == ErrorCode::CoordinatorNotAvailable { ErrorCode::KafkaStorageError } else { error.code };
     data.error_code = code.code();
     data.error_message = message(error);

@@ -20,8 +20,8 @@ const VERSION: i16 = 9;
 
 type LatestOffsets = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
 
-/// Returns the latest offsets of the partitions that match `is_requested`. Like ListOffsets, it waits for records
-/// acknowledged with acks=1.
+/// Returns the latest offsets of the partitions that match `is_requested`. Like ListOffsets, first waits for records
+/// that were acknowledged with acks=1 to be committed.
 pub(super) async fn offsets(
     manager: &ReplicaManager,
     timers: &TimerPool,

@@ -63,9 +63,9 @@ fn standalone_format_writes_kafka_compatible_files() {
     assert!(!scratch.join("b/__cluster_metadata-0").exists());
 }
 
-/// Nodes that share a config file, such as the pods of a cluster, differ only in their `--set` overrides.
+/// `--set` lets nodes share one config file, as Kubernetes pods do, and override only the values that differ per node.
 #[test]
-fn set_overrides_the_config_file() {
+fn set_option_overrides_a_value_from_the_config_file() {
     let scratch = TempDir::new("format-set");
     let set = vec![("node.id".to_owned(), "9".to_owned())];
     run(&FormatArgs { set, ..args(properties(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
@@ -76,7 +76,7 @@ fn set_overrides_the_config_file() {
 }
 
 #[test]
-fn formatting_twice_requires_ignore_formatted() {
+fn formatting_again_fails_unless_ignore_formatted_is_given() {
     let scratch = TempDir::new("format-twice");
     let config = properties(&scratch, BOOTSTRAP_SERVERS);
     run(&args(config.clone())).expect("formats");
@@ -108,7 +108,7 @@ fn conflicting_quorum_and_feature_options_are_rejected() {
 
 /// Regression test: the root of a fresh ext4 volume was rejected as neither empty nor formatted.
 #[test]
-fn server_formats_fresh_volume_but_not_non_empty_directory() {
+fn server_auto_formats_only_directories_that_are_empty_apart_from_lost_and_found() {
     let scratch = TempDir::new("format-volume");
     let config = load_config(&properties(&scratch, BOOTSTRAP_SERVERS), &[]).expect("the configuration should be valid");
     std::fs::create_dir_all(scratch.join("b/lost+found")).expect("lost+found should be created");
@@ -121,7 +121,7 @@ fn server_formats_fresh_volume_but_not_non_empty_directory() {
 }
 
 #[test]
-fn initial_controllers_set_voters_and_directory_id() {
+fn initial_controllers_option_determines_the_voters_and_the_directory_id() {
     let scratch = TempDir::new("format-initial");
     let named = "7@127.0.0.1:9093:AAAAAAAAQACAAAAAAAAABw,8@other.example:9193:AAAAAAAAQACAAAAAAAAACA";
     let config = properties(&scratch, BOOTSTRAP_SERVERS);

@@ -83,7 +83,7 @@ fn a_committed_offset_and_its_tombstone_are_decoded() {
 }
 
 #[test]
-fn consumer_subscription_is_decoded_and_other_bytes_stay_hex() {
+fn member_subscription_is_shown_as_hex_unless_it_is_a_consumer_protocol_message() {
     let subscription = ConsumerProtocolSubscription { topics: vec!["t".into()], ..Default::default() };
     let subscription = encode_with_prefix(1, 1, &subscription);
     let member = |bytes: &[u8]| MemberMetadata {

@@ -29,8 +29,8 @@ fn valid_segment_has_no_errors() {
 fn bit_flip_in_any_byte_is_detected() {
     let valid = [batch(0, 3), batch(3, 2)].concat();
     for at in 0..valid.len() {
-        // The CRC does not cover the base offset, length or leader epoch. A changed epoch is still a valid batch, and
-        // compaction can legitimately leave a larger base offset.
+        // Skip the base offset and the leader epoch, which the CRC does not cover. Changing them is undetectable: a
+        // batch with another epoch is still valid, and a larger base offset looks like a gap left by compaction.
         let in_batch = at % batch(0, 3).len();
         if (12..16).contains(&in_batch) || in_batch < 8 {
             continue;

@@ -29,8 +29,8 @@ pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option
     }))
 }
 
-/// Converts a member's active tasks to partitions. Task N consumes partition N of every source topic of its
-/// subtopology.
+/// Converts a streams group member to a `GroupMember`, whose assignment is the partitions that the member's active
+/// tasks consume. Task N consumes partition N of every source topic of its subtopology.
 fn member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for task in &member.assignment.active_tasks {
@@ -59,7 +59,7 @@ mod tests {
     use protocol::messages::streams_group_describe_response as m;
 
     #[test]
-    fn member_tasks_are_mapped_to_partitions() {
+    fn streams_member_tasks_are_reported_as_source_topic_partitions() {
         let subtopology =
             |id: &'static str, source: &'static str, repartitioned: Option<&'static str>| m::Subtopology {
                 subtopology_id: id.into(),

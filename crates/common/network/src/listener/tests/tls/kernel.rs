@@ -46,7 +46,8 @@ async fn every_cipher_supports_frames_and_sendfile() {
             with_listener(options, Rc::clone(&service), async |running: RunningListener| {
                 let alice = client(&dir, Some("alice.pem"));
                 let mut stream = alice.connect("localhost", running.connect().await).await.expect("TLS begins");
-                // With TLS 1.3, this reaches the socket before the listener has read the end of the handshake.
+                // With TLS 1.3, this request reaches the socket before the listener has read the client's last
+                // handshake message.
                 stream.write_all(&with_size_prefix(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
                 assert_eq!(
                     read(&mut stream).await.expect("the echo should arrive")[1..],
@@ -83,7 +84,8 @@ async fn close_notify_is_sent_after_pending_responses() {
             let mut stream =
                 client(&dir, None).connect("localhost", running.connect().await).await.expect("TLS begins");
             stream.write_all(&with_size_prefix(b"e!")).await.expect("writes");
-            // The socket stays open, so only the alert signals the close.
+            // Send close_notify but keep the socket open, so that the listener can detect the close only from the TLS
+            // alert.
             stream.get_mut().1.send_close_notify();
             stream.flush().await.expect("writes");
             assert_eq!(read(&mut stream).await.expect("the echo should arrive"), b"e!");
@@ -117,7 +119,7 @@ async fn key_update_request_does_not_hang_client() {
     .await;
 }
 
-/// The kernel can only take over if rustls has read the handshake and nothing after it.
+/// The connection can switch to kernel TLS only if rustls has read the whole handshake and no bytes beyond it.
 #[tokio::test]
 async fn handshake_reads_one_tls_record_at_a_time() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("the listener should bind");

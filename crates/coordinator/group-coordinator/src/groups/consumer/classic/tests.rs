@@ -277,7 +277,7 @@ fn non_upgradable_group_is_left_unchanged() {
 }
 
 #[test]
-fn classic_member_metadata_must_fit_in_a_record() {
+fn classic_member_with_oversized_metadata_is_rejected() {
     let value = subscription::ConsumerProtocolSubscription {
         topics: vec!["t".into()],
         user_data: Some(vec![0; 20 << 20].into()),
@@ -302,7 +302,7 @@ fn classic_member_metadata_must_fit_in_a_record() {
 }
 
 #[test]
-fn classic_members_are_fenced_by_generation_and_protocol() {
+fn classic_requests_with_wrong_generation_or_protocol_are_rejected() {
     let mut world = new_harness();
     let (id, epoch) = setup_mixed_group(&mut world);
     assert_eq!(world.heartbeat(&id, None, epoch - 1), ErrorCode::IllegalGeneration);
@@ -363,7 +363,7 @@ fn classic_member_is_removed_after_join_or_sync_timeout() {
 }
 
 #[test]
-fn classic_member_expires_after_its_own_session_timeout() {
+fn classic_member_of_consumer_group_expires_after_its_own_session_timeout() {
     let mut world = new_harness();
     let (_, epoch) = setup_mixed_group(&mut world);
     world.advance_ms(9_999);
@@ -429,7 +429,7 @@ fn leave_group_removes_members_of_both_protocols() {
 }
 
 #[test]
-fn empty_consumer_group_becomes_classic_and_keeps_offsets() {
+fn empty_consumer_group_keeps_offsets_when_it_becomes_a_classic_group() {
     let mut world = new_harness();
     world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
     assert_eq!(world.commit_offset("m", 2, 0, 5), ErrorCode::None);
@@ -444,7 +444,7 @@ fn empty_consumer_group_becomes_classic_and_keeps_offsets() {
 }
 
 #[test]
-fn static_replacement_downgrades_without_rebalance() {
+fn classic_member_replacing_static_member_downgrades_group_without_rebalance() {
     let mut world = new_harness();
     world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("m") })
@@ -461,7 +461,8 @@ fn static_replacement_downgrades_without_rebalance() {
     assert_eq!(partitions(&world.sync_response(synced).1).len(), 6, "the member should keep its partitions");
     world.reload();
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::None);
-    // A consumer-protocol member can in turn replace the classic one.
+    // A consumer-protocol member with the same instance ID now replaces the classic member, which upgrades the group
+    // again.
     let again = world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("n") })
         .expect("the group should be upgraded");
@@ -471,7 +472,7 @@ fn static_replacement_downgrades_without_rebalance() {
 }
 
 #[test]
-fn static_replacement_with_new_subscription_rebalances() {
+fn classic_member_replacing_static_member_triggers_rebalance_if_subscription_differs() {
     let mut world = Harness::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6), ("u", 1)]));
     world
         .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), topics: Some(vec!["u"]), ..join_heartbeat("m") })

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
 #[test]
-fn hashes_match_kafka() {
+fn topic_metadata_hashes_match_kafka() {
     let mut image = MetadataImage::default();
     let mut was_hashed = false;
     let mut count = 0;

@@ -172,8 +172,9 @@ impl Simulation {
             self.append(&records::current("g", id, &next));
         }
         if is_full {
-            // Once a client has reported a partition as not owned, it does not take it unless it is assigned again: the
-            // coordinator may have given it to another member.
+            // Once a client has reported that it does not own a partition, it must not start consuming that partition
+            // until the partition is assigned to it again. The coordinator may have given the partition to another
+            // member in the meantime.
             let client = self.clients.get_mut(id).expect("the member should exist");
             let has = client.has.clone();
             client.last_assignment.retain(|topic, partitions| {
@@ -251,7 +252,8 @@ fn run_simulation(seed: u64) {
                 if !client.subscribed.remove(&topic) {
                     client.subscribed.insert(topic);
                 }
-                // With delayed assignments (`group.consumer.assignment.interval.ms`), the target may be stale.
+                // Compute a new target only half of the time. This simulates the stale target that
+                // `group.consumer.assignment.interval.ms` can cause.
                 if at % 2 == 0 {
                     play.assign();
                 }
@@ -288,7 +290,7 @@ fn run_simulation(seed: u64) {
 }
 
 #[test]
-fn partitions_have_one_owner_and_members_reach_targets() {
+fn simulated_groups_reach_target_assignment_without_assigning_a_partition_twice() {
     for seed in 0..300 {
         run_simulation(seed);
     }

@@ -110,7 +110,7 @@ fn missing_partition_epochs_default_to_member_epoch_or_zero() {
 }
 
 #[test]
-fn removing_old_owner_keeps_partitions_new_owner() {
+fn removing_previous_owner_does_not_release_partition_from_new_owner() {
     let mut group = replay_assignment(5, listed(&[0], None));
     let Record::ConsumerCurrent(mut key, value) = current("g", "m", &group.members()["m"]) else {
         panic!("expected a current assignment record")

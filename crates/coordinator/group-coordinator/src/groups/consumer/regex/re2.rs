@@ -22,7 +22,7 @@ pub(super) const UNICODE_SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum
     Old_Italic Old_Persian Old_South_Arabian Old_Turkic Oriya Osmanya Phags_Pa Phoenician Rejang Runic Samaritan Saurashtra \
     Shavian Sinhala Sundanese Syloti_Nagri Syriac Tagalog Tagbanwa Tai_Le Tai_Tham Tai_Viet Tamil Telugu Thaana Thai Tibetan \
     Tifinagh Ugaritic Unknown Vai Yi";
-/// Categories and scripts that match no character in the `regex` crate.
+/// Unicode categories and scripts that RE2/J accepts but that cannot match any character in the `regex` crate.
 const EMPTY_PROPERTIES: [&str; 2] = ["Cs", "Unknown"];
 /// The POSIX class names that RE2/J accepts inside brackets.
 const POSIX_CLASSES: [&str; 14] = [
@@ -30,7 +30,7 @@ const POSIX_CLASSES: [&str; 14] = [
     "xdigit",
 ];
 
-/// Length of the longest class name, plus `^` and the closing `:]`.
+/// Length of the longest POSIX class name, plus the optional `^` prefix and the closing `:]`.
 const MAX_POSIX_CLASS_CHARS: usize = 9;
 const INVALID_RANGE: &str = "invalid character class range";
 
@@ -45,7 +45,8 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
     // Whether the previous token was a repetition operator. RE2 does not allow nested repetition.
     let mut is_repeated = false;
     let mut names = BTreeSet::new();
-    // Whether a closing `:]` may still follow. After one failed search, it is not searched for again.
+    // Whether the remaining pattern may still contain `:]`, which ends a POSIX class such as `[:alpha:]`. Set to false
+    // after one failed search, so that the pattern is not searched again.
     let mut has_named = true;
     while let Some(c) = rest.next() {
         let was_repeated = std::mem::take(&mut is_repeated);
@@ -129,8 +130,9 @@ fn translate_escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: 
     Ok(())
 }
 
-/// Translates the characters after `\p` or `\P`: a letter, or a name in braces that `^` can negate again. `regex`
-/// accepts more names than RE2 but does not support `^`.
+/// Translates a Unicode property: the characters after `\p` or `\P`. The property is either a single letter or a name
+/// in braces, and a leading `^` inside the braces negates it. Translation is needed because the `regex` crate accepts
+/// more property names than RE2 and does not support `^`.
 fn translate_property(negated: bool, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
     let mut name = String::new();
     match rest.next().ok_or(INVALID_RANGE)? {
@@ -198,13 +200,15 @@ fn translate_class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: 
     Err("missing closing ]")
 }
 
-/// Returns the length of a named class such as `:alpha:]` after the bracket, if there is one.
+/// Returns the length of the POSIX class name, such as `:alpha:]`, that follows an opening bracket, or `None` if the
+/// bracket does not start a POSIX class.
 fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<Option<usize>, &'static str> {
     if !*has_named || rest.clone().next() != Some(':') {
         return Ok(None);
     }
     let text: String = rest.clone().skip(1).take(MAX_POSIX_CLASS_CHARS).collect();
-    // RE2 searches the rest of the pattern for `:]`, and rejects the name if it finds one.
+    // No valid class name ends here. If `:]` occurs later in the pattern, RE2 treats everything up to it as a class
+    // name and rejects the pattern, so do the same.
     let Some((name, _)) = text.split_once(":]") else {
         *has_named = rest.clone().skip(1).zip(rest.clone().skip(2)).any(|two| two == (':', ']'));
         return if *has_named { Err(INVALID_RANGE) } else { Ok(None) };

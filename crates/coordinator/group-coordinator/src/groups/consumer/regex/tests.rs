@@ -49,8 +49,8 @@ fn all_re2_categories_and_scripts_compile() {
     }
 }
 
-/// Regression test: each bracket and brace rescanned the rest of the pattern, so one heartbeat could take a second of
-/// coordinator time.
+/// Regression test: for each bracket and brace, the translation rescanned the remainder of the pattern. A single
+/// heartbeat with a long regex could therefore occupy the coordinator for a second.
 #[test]
 fn long_regex_is_translated_in_one_pass() {
     for (repeated, end) in [("[", "]"), ("[[:alpha", "]"), ("(", ""), ("a{", ""), ("a{1", ""), ("(?P<a", "")] {
@@ -195,7 +195,7 @@ impl RegexFixture {
 }
 
 #[test]
-fn first_subscriber_resolves_regex_and_last_removes_it() {
+fn resolved_regex_is_stored_only_while_a_member_subscribes_to_it() {
     let mut play = RegexFixture::new();
     let outcome = play.heartbeat_with_regex("m1", "foo.*", 0);
     assert_eq!((outcome.regex_update, outcome.records.len()), (RegexUpdate::Unresolved, 0));
@@ -217,7 +217,7 @@ fn first_subscriber_resolves_regex_and_last_removes_it() {
 }
 
 #[test]
-fn new_topics_trigger_one_resolution_after_ten_seconds() {
+fn regex_is_resolved_again_after_topic_creation_at_most_every_ten_seconds() {
     let mut play = RegexFixture::new();
     play.heartbeat_with_regex("m1", "foo.*", 0);
     play.add_topic("foo.bar");
@@ -252,7 +252,7 @@ fn new_topics_trigger_one_resolution_after_ten_seconds() {
 }
 
 #[test]
-fn new_regex_within_refresh_limit_is_resolved_later() {
+fn regex_added_within_minimum_refresh_interval_is_resolved_later() {
     let mut play = RegexFixture::new();
     play.heartbeat_with_regex("m1", "foo.*", 0);
     let outcome = play.heartbeat_with_regex("m2", "f.*", 5_000);
@@ -266,7 +266,7 @@ fn new_regex_within_refresh_limit_is_resolved_later() {
 }
 
 #[test]
-fn uncompilable_regex_from_kafka_does_not_block_others() {
+fn uncompilable_regex_from_kafka_log_does_not_block_resolution_of_other_regexes() {
     let mut play = RegexFixture::new();
     play.group.apply(&records::member("g", "m1", &subscribed("((((a{1,100}){1,100}){1,100}){1,100})")));
     play.heartbeat_with_regex("m2", "foo.*", 0);

@@ -97,7 +97,7 @@ fn assignment_is_balanced_and_sticky() {
             targets.iter().map(|(id, tasks)| (id.clone(), tasks.active.clone())).collect::<Vec<_>>()
         };
         assert_eq!(active(&again), active(&targets), "seed {seed}: an unchanged group should keep its assignment");
-        // A new member joins. The others give up only the tasks that it receives.
+        // A new member joins. The existing members must lose only the tasks that move to the new member.
         members.push(member(100, 9));
         let targets = run_assignor(&members, &subtopologies, standbys);
         check(&members, &subtopologies, standbys, &targets);

@@ -45,7 +45,7 @@ fn standby_keeps_running_until_it_can_be_promoted() {
 }
 
 #[test]
-fn active_becomes_standby_and_is_released_when_revoked() {
+fn active_task_becomes_standby_immediately_while_active_role_is_being_revoked() {
     let next = step(&group(Some(Role::Active), None), Role::Standby, Some(Role::Active));
     assert_eq!((next.state, next.epoch), (MemberState::UnrevokedTasks, 2));
     assert_eq!((next.assigned, next.revoking), (task_in_role(Role::Standby), task_in_role(Role::Active)));

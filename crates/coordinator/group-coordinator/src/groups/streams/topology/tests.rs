@@ -35,7 +35,7 @@ fn copartition_group(
 }
 
 #[test]
-fn repartition_topic_matches_largest_upstream_topic() {
+fn repartition_topic_gets_partition_count_of_largest_upstream_topic() {
     let mut counts = subtopology("2", &[], &[]);
     counts.repartition_source_topics = vec![info("second", 0)];
     counts.state_changelog_topics = vec![info("log", 0)];
@@ -54,7 +54,7 @@ fn repartition_topic_matches_largest_upstream_topic() {
 }
 
 #[test]
-fn repartition_cycle_is_sized_by_external_input() {
+fn repartition_topic_in_cycle_gets_partition_count_of_input_outside_cycle() {
     let mut looped = subtopology("0", &["a"], &["again"]);
     looped.repartition_source_topics = vec![info("again", 0)];
     let configured = configure(&topology_of(vec![looped.clone()]), &image(&[("a", 3)])).unwrap();

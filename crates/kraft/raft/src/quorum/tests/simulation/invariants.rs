@@ -16,7 +16,7 @@ pub(super) struct ObservedHistory {
     high_watermarks: BTreeMap<i32, Offset>,
     /// The number of snapshots fetched from a leader.
     pub(super) snapshots_fetched: usize,
-    /// The highest high watermark of any leader.
+    /// The largest high watermark that any leader has reached.
     max_leader_high_watermark: Offset,
     /// The log end offsets of voters at the time they lost their disk.
     pub(super) lost_disk_end_offsets: BTreeMap<(NodeId, Uuid), Offset>,
@@ -61,7 +61,8 @@ impl Simulation {
         }
     }
 
-    /// Checks that a majority has `offset` on disk. The leader learns of a commit first, so its voter set applies.
+    /// Checks that a majority of voters has `offset` on disk. Uses the leader's voter set, because the leader is the
+    /// first node to learn of a commit.
     fn check_majority(&self, id: i32, offset: Offset) {
         let voters = self.stored_voters(id).latest().clone();
         let has_offset = |voter: &&NodeId| {

@@ -75,7 +75,8 @@ impl Simulation {
         let mut others = self.stored_voters(leader).latest().clone();
         others.voters.remove(&NodeId(node));
         let change = match known {
-            // The leader takes a while to notice that a voter has lost its disk.
+            // Skip a removal that would leave no majority of voters with intact disks. The leader might accept it,
+            // because it takes a while to notice that a voter has lost its disk.
             Some(_) if !self.survives_disk_loss(&others, OPERATOR) => return,
             Some(directory_id) => VoterChange::Remove { node: NodeId(node), directory_id },
             None => VoterChange::Add { voter: voter(node, directory), ack_when_committed: true },
@@ -86,15 +87,16 @@ impl Simulation {
         self.step(leader, RaftInput::Request { from, id, request: Request::ChangeVoters(change) });
     }
 
-    /// Returns whether a majority of `voters` would still have their original disk if `lost` lost its own.
+    /// Returns whether a majority of `voters` would still have their original disks if node `lost` also lost its disk.
     fn survives_disk_loss(&self, voters: &VoterSet, lost: i32) -> bool {
         let is_intact =
             |voter: &&Voter| voter.node.0 != lost && self.nodes[&voter.node.0].directory == voter.directory_id;
         voters.voters.is_empty() || voters.voters.values().filter(is_intact).count() > voters.voters.len() / 2
     }
 
-    /// Returns whether a node's disk may be lost. No quorum survives losing a majority, and an in-flight voter change
-    /// could make this disk part of one.
+    /// Returns whether the simulation may destroy a node's disk. No quorum survives losing a majority of its disks, so
+    /// this checks every node's voter set. Returns false while a voter change is in flight, because the change could
+    /// alter that majority.
     fn can_lose_disk(&self, id: i32) -> bool {
         let is_visible = self.now > self.last_voter_change_at + 2 * self.fault_probabilities.max_delay_ns;
         is_visible

@@ -1,5 +1,5 @@
-//! Simulation runs: random faults over many seeds, scripted known histories, and negative controls in which an injected
-//! bug must be detected.
+//! Simulation scenarios: random faults over many seeds, scripted sequences that reproduce known Raft bugs, and runs
+//! with an injected bug that the simulation must detect.
 
 use super::{FaultProbabilities, HEAVY_FAULTS, InjectedBug, NO_FAULTS, Simulation, members};
 use crate::message::VoterChangeOutcome;
@@ -109,13 +109,13 @@ fn assert_detected<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -
 }
 
 #[test]
-fn safety_holds_under_random_faults_and_healed_quorum_recovers() {
+fn quorum_stays_safe_under_random_faults_and_recovers_when_they_stop() {
     let loaded: usize = (0..150).map(|seed| run_random_faults(seed, None)).sum();
     assert!(loaded > 10, "expected more than 10 snapshot fetches, got {loaded}");
 }
 
 #[test]
-fn kip_853_safety_holds_during_voter_changes() {
+fn safety_invariants_hold_during_voter_changes() {
     let changes: usize = (0..150).map(|seed| run_random_voter_changes(seed, None)).sum();
     assert!(changes > 300, "expected more than 300 voter changes, got {changes}");
 }
@@ -129,7 +129,7 @@ fn safety_holds_in_contested_elections_and_leader_crashes() {
 }
 
 #[test]
-fn r19_figure_8_of_the_raft_paper() {
+fn old_epoch_batch_is_not_committed_in_raft_paper_figure_8_scenario() {
     for seed in 0..20 {
         run_raft_figure_8(seed, None);
     }
@@ -151,7 +151,7 @@ fn run_partial_partition(seed: u64, bug: Option<InjectedBug>) {
 }
 
 #[test]
-fn kip_996_leader_with_a_majority_is_not_deposed() {
+fn pre_vote_prevents_partitioned_follower_from_deposing_leader() {
     for seed in 0..20 {
         run_partial_partition(seed, None);
     }
@@ -174,7 +174,7 @@ fn leader_without_majority_resigns_and_is_replaced() {
 }
 
 #[test]
-fn r15_unpersisted_vote_is_detected() {
+fn simulation_detects_vote_that_is_not_persisted() {
     assert_detected(
         InjectedBug::VoteNotPersisted,
         run_contested_elections,
@@ -183,7 +183,7 @@ fn r15_unpersisted_vote_is_detected() {
 }
 
 #[test]
-fn r19_committing_earlier_epochs_by_counting_is_detected() {
+fn simulation_detects_old_epoch_records_committed_before_a_current_epoch_record() {
     assert_detected(
         InjectedBug::CommitsEarlierEpochs,
         run_raft_figure_8,
@@ -192,7 +192,7 @@ fn r19_committing_earlier_epochs_by_counting_is_detected() {
 }
 
 #[test]
-fn counting_unsynced_records_is_detected() {
+fn simulation_detects_high_watermark_that_counts_unsynced_records() {
     assert_detected(InjectedBug::CountsUnsyncedRecords, run_random_faults, &["have it on disk"]);
 }
 
@@ -211,24 +211,27 @@ fn ignored_log_divergence_is_detected() {
 }
 
 #[test]
-fn kip_853_overlapping_voter_changes_are_detected() {
+fn simulation_detects_overlapping_voter_changes() {
     let expected =
         ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
     assert_detected(InjectedBug::OverlappingVoterChanges, run_random_voter_changes, &expected);
 }
 
 #[test]
-fn kip_853_voting_after_disk_replacement_is_detected() {
+fn simulation_detects_vote_from_node_whose_disk_was_replaced() {
     let expected =
         ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
     assert_detected(InjectedBug::ReplacedDiskVotes, run_random_voter_changes, &expected);
 }
 
-/// Reproduces the bug in the original description of single-voter changes:
+/// Reproduces the bug in Raft's original algorithm for single-voter changes:
 /// 1. The leader of four voters adds a fifth, and crashes before any other node has the record.
-/// 2. The next leader removes the first leader. Two of the three remaining voters have that record, so it is committed.
-/// 3. The first leader is reelected by the fifth voter and the voter that saw neither change. So the second leader must
-///    not start a change until a record of its own epoch is committed, which requires all three.
+/// 2. The second leader removes the first leader. Two of the three remaining voters have that record, so it is
+///    committed.
+/// 3. The first leader is reelected by the fifth voter and the voter that saw neither change.
+///
+/// To prevent this, the second leader must not start a change until a record of its own epoch is committed, which
+/// requires all three remaining voters.
 fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(4), 1, bug);
     simulation.run_for(10_000);
@@ -261,14 +264,15 @@ fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
 }
 
 #[test]
-fn kip_853_no_voter_change_before_leader_epoch_is_committed() {
+fn leader_does_not_change_voters_before_committing_a_record_in_its_epoch() {
     (0..20).for_each(|seed| run_lost_voter_change(seed, None));
     let expected = ["leader completeness", "a committed batch changed", "truncation of committed records"];
     assert_detected(InjectedBug::EarlyVoterChange, run_lost_voter_change, &expected);
 }
 
-/// The only node that has its own removal record must lead until the record is committed, even if a restart made it
-/// forget the high watermark. Returns false if another node was elected first.
+/// Restarts a leader that is the only node with the record of its own removal. The node must lead until the record is
+/// committed, even though the restart made it forget the high watermark. Returns false if another node was elected
+/// first.
 fn run_removed_leader_restart(seed: u64) -> bool {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(1), 1, None);
     simulation.run_for(5_000);
@@ -297,14 +301,16 @@ fn run_removed_leader_restart(seed: u64) -> bool {
 }
 
 #[test]
-fn kip_853_removed_leader_completes_its_removal_after_restart() {
+fn removed_leader_completes_its_removal_after_restart() {
     assert!((0..40).filter(|seed| run_removed_leader_restart(*seed)).count() > 5);
 }
 
 /// Sets up a state in which only an observer can become leader:
-/// 1. The leader of three voters adds the observer, and is partitioned before any other node has the record.
-/// 2. The next leader starts an epoch and loses its disk while only the observer has its first record.
-/// 3. The first leader needs the observer's vote but lacks that record. The remaining voter's log is behind both.
+/// 1. The leader of three voters adds the observer as a voter, and is partitioned before any other node has that
+///    record.
+/// 2. A second leader starts an epoch, replicates its first record only to the observer, and then loses its disk.
+/// 3. The first leader needs the observer's vote, but cannot get it because it lacks the second leader's record. The
+///    remaining voter's log is behind those of both the first leader and the observer.
 ///
 /// Returns false if the observer did not discover the second leader in time.
 fn run_observer_with_newest_log(seed: u64) -> bool {
@@ -318,7 +324,8 @@ fn run_observer_with_newest_log(seed: u64) -> bool {
     simulation.run_until("another node is leader", |simulation| leads_later(simulation).is_some());
     let second = leads_later(&simulation).unwrap();
     let last = 6 - first - second;
-    // Drop only the leader's responses, because it would resign if a majority stopped fetching.
+    // Drop only the leader's responses and let fetches through, because the leader would resign if a majority stopped
+    // fetching.
     simulation.network_partition.insert((second, last));
     let length = simulation.nodes[&4].log.len();
     simulation.run_for(3_000);
@@ -331,12 +338,12 @@ fn run_observer_with_newest_log(seed: u64) -> bool {
 }
 
 #[test]
-fn kip_853_observer_becomes_leader_if_no_voter_can() {
+fn observer_becomes_leader_if_no_voter_can_win_the_election() {
     assert!((0..40).filter(|seed| run_observer_with_newest_log(*seed)).count() > 5);
 }
 
-/// Both followers received their last response at the same time. They used to become candidates together, and each then
-/// waited a full election timeout for the unresponsive leader's vote.
+/// Regression test: both followers received their last response from the leader at the same time, so they became
+/// candidates simultaneously. Each then waited a full election timeout for the unresponsive leader's vote.
 #[test]
 fn unresponsive_leader_is_replaced_soon_after_fetch_timeout() {
     for seed in 0..60 {
@@ -344,7 +351,7 @@ fn unresponsive_leader_is_replaced_soon_after_fetch_timeout() {
         simulation.run_for(10_000);
         let unresponsive = simulation.leader().unwrap();
         let others = || (1..=3).filter(move |id| *id != unresponsive);
-        // In every other run one follower lacks the last record.
+        // In half of the runs, one follower lacks the last record.
         let behind = others().nth((seed % 4) as usize).filter(|_| seed % 4 < 2);
         simulation.network_partition.extend(behind.map(|behind| (unresponsive, behind)));
         simulation.append(unresponsive);
